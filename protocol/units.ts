@@ -52,6 +52,13 @@ export function parseDuration(value: Duration, settingName: string): number {
   return parseStoredDuration(value, settingName)
 }
 
+/** Throws `INVALID_CONFIG` for a retention below a second that has no unit, because its author probably did not mean milliseconds. */
+export function checkRetentionUnit(value: Duration): void {
+  const ms = value === '' ? Number.NaN : Number(value)
+  if (ms >= 0 && ms < 1000)
+    throw new TidemarkError('INVALID_CONFIG', `retention is ${ms}, which has no unit: write '${ms}ms', '${ms}s' or '${ms}d'`)
+}
+
 /** Like `parseDuration`, but reads `M` as minutes, so that a stored setting keeps its meaning. */
 export function parseStoredDuration(value: Duration, settingName: string): number {
   return parseQuantity(value, settingName, DURATION_UNITS, 'a duration such as 500ms, 30s, 15m, 7d')

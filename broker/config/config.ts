@@ -72,19 +72,20 @@ export function loadNodeConfig(sources: ConfigSources): LoadedConfig {
           : file[key] !== undefined
             ? [file[key], 'file']
             : [defaultText, 'default']
+    const ambiguity = setting.type.kind === 'duration' ? durationAmbiguity(text, key) : undefined
+    if (ambiguity !== undefined) throw new TidemarkError('INVALID_CONFIG', ambiguity)
     const isUnset = text === '' && setting.defaultText === '' && setting.type.kind === 'duration'
     values[key] = isUnset ? undefined : parseValue(key, setting.type, text)
     const value = key === 'schema_registry_url' && text !== '' ? parseRegistryUrl(text).base : text
     return { key, value, defaultText, source, text: setting.text, type: setting.type.kind }
   })
   checkTls(values, entries)
-  const ambiguousDurations = entries.flatMap(({ key, value, type }) => (type === 'duration' ? (durationAmbiguity(value, key) ?? []) : []))
   const hasSessionTimeout = entries.some(({ key, source }) => key === 'session_timeout' && source !== 'default')
   const stallTimeoutMs = stallTimeoutOf(
     hasSessionTimeout ? Number(values['session_timeout']) : undefined,
     Number(values['election_timeout']),
   )
-  const config = configOf(values, { ambiguousDurations, stallTimeoutMs, machine: Object.freeze(sources.machine ?? { nodeCount: 1 }) })
+  const config = configOf(values, { stallTimeoutMs, machine: Object.freeze(sources.machine ?? { nodeCount: 1 }) })
   const open = config.listen.find(({ host }) => !isLoopback(host))
   const isSecured = config.tls?.isRequired === true && (config.tls.clientAuth === 'need' || config.auth.mode === 'required')
   if (open !== undefined && !config.insecure && !isSecured)
@@ -222,7 +223,7 @@ export function defaultNodeConfig(overrides: ConfigOverrides = {}): NodeConfig {
 /** Builds the frozen `NodeConfig` from parsed values. `NODE_SETTINGS` names the target field of each setting. */
 function configOf(
   values: Record<string, unknown>,
-  derived: Pick<NodeConfig, 'ambiguousDurations' | 'stallTimeoutMs' | 'machine'>,
+  derived: Pick<NodeConfig, 'stallTimeoutMs' | 'machine'>,
 ): NodeConfig {
   const get = <T>(key: string): T => values[key] as T
   const config: Record<string, unknown> = { tls: tlsOf(get), ...derived }

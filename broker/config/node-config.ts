@@ -150,8 +150,6 @@ export interface MachineSettings {
 }
 
 export interface NodeConfig {
-  /** Describes each setting whose duration has the unit `M`. The node reads it as minutes and warns, so that an upgraded node still starts. */
-  readonly ambiguousDurations: readonly string[]
   /** The addresses to listen on. There is always at least one. */
   readonly listen: readonly ListenAddress[]
   /** Advertised addresses; other nodes use the first. If empty, the `listen` addresses are used. */

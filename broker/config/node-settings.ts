@@ -12,7 +12,7 @@ export type Section = 'auth' | 'groups' | 'queues' | 'transactions' | 'archive' 
 /** The path of a field in `NodeConfig`. The fields that `config.ts` builds from several settings are excluded. */
 type Field = Exclude<
   keyof NodeConfig | { [S in Section]: `${S}.${keyof NodeConfig[S] & string}` }[Section],
-  Section | 'tls' | 'auth.oidc' | 'ambiguousDurations' | 'stallTimeoutMs' | 'machine'
+  Section | 'tls' | 'auth.oidc' | 'stallTimeoutMs' | 'machine'
 >
 
 export interface NodeSetting {

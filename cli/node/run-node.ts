@@ -25,7 +25,6 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
     import('../../runtime/node.ts'),
   ])
   const log = createLog(config, process.stderr.isTTY ?? false, config.machine.nodeCount > 1 ? { node: config.nodeId } : {})
-  for (const problem of config.ambiguousDurations) log.warn('config.ambiguous-duration', { problem })
   const stop = new AbortController()
   const stopping = Promise.withResolvers<'signal'>()
   const shutDown = (): void => {

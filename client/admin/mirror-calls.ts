@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MirrorSettings } from '../../protocol/gen/tidemark/v1/mirror_types.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/mirrors.ts'
-import { parseDuration } from '../../protocol/units.ts'
+import { checkRetentionUnit, parseDuration } from '../../protocol/units.ts'
 import { linkAbort } from '../../runtime/abort.ts'
 import { mapConcurrently } from '../../runtime/concurrently.ts'
 import type { ClusterClient } from '../cluster-client.ts'
@@ -123,6 +123,8 @@ export function settingsOf(options: UpdateMirrorOptions): MirrorSettings {
   checkTypes('string', texts)
   checkTypes('boolean', { acls, quotas })
   const source = from === undefined ? undefined : sourceOf(typeof from === 'string' ? { brokers: from } : from)
+  // 0 follows the source.
+  if (retention !== undefined && Number(retention) !== 0) checkRetentionUnit(retention)
   const retentionMs = retention === undefined ? undefined : parseDuration(retention, 'retention')
   return { ...texts, source, acls, quotas, retentionMs, throttleBytesPerSecond: rateOf(options) }
 }

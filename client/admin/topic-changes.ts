@@ -10,7 +10,7 @@ import { ConfigScope, type CreateTopic, type CreateTopicResult, type TopicDescri
 import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
 import { storedSpelling } from '../../protocol/settings/setting-spellings.ts'
 import type { Durability, PartitionerName } from '../../protocol/settings/topic-config.ts'
-import { type Duration, type Size, UINT32_MAX } from '../../protocol/units.ts'
+import { checkRetentionUnit, type Duration, type Size, UINT32_MAX } from '../../protocol/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import { Attempts, changeWithVersionCheck, readCurrentTopic, readCurrentVersion } from './changes.ts'
@@ -29,7 +29,10 @@ export interface CreateTopicOptions {
   readonly durability?: Durability
   /** The hash function that maps keys to partitions. Cannot be changed later. Default: the cluster default, initially `murmur2`. */
   readonly partitioner?: PartitionerName
-  /** Retention by age, and optionally by partition size. Default: the cluster default, initially 7 days with no size limit. */
+  /**
+   * Retention by age, and optionally by partition size. An age below a second needs a unit. Default: the cluster default, initially 7 days
+   * with no size limit.
+   */
   readonly retention?: Duration | { readonly age?: Duration; readonly bytes?: Size }
   /** Any other settings by name, such as `{ 'cleanup.policy': 'compact' }`. */
   readonly configs?: Readonly<Record<string, string>>
@@ -214,7 +217,10 @@ function configsOf(options: CreateTopicOptions): Record<string, string> {
   const { retention } = options
   if (typeof retention === 'object') checkKnown(retention, { age: true, bytes: true }, '`retention`')
   const { age, bytes } = typeof retention === 'object' ? retention : { age: retention, bytes: undefined }
-  if (age !== undefined) configs['retention.ms'] = String(age)
+  if (age !== undefined) {
+    checkRetentionUnit(age)
+    configs['retention.ms'] = String(age)
+  }
   if (bytes !== undefined) configs['retention.bytes'] = String(bytes)
   return configs
 }

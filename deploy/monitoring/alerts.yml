@@ -166,7 +166,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A setting has the duration unit M, which is read as minutes, not months."
+          summary: "A stored setting has the ambiguous duration unit M."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#ambiguous-duration"
 
       - alert: TidemarkLimitNear

@@ -3,7 +3,7 @@ import type { HeaderEntry } from '../records/batch-builder.ts'
 import type { RecordView } from '../records/batch-reader.ts'
 import { companionSources, companionTopics } from './companion-topics.ts'
 import { TidemarkError } from '../errors.ts'
-import { DEFAULT_TOPIC_CONFIG, parseTopicConfig } from '../settings/topic-config.ts'
+import { DEFAULT_TOPIC_CONFIG, parseTopicConfig, safePeriod } from '../settings/topic-config.ts'
 
 /** The headers of a dead letter. All values are text. */
 export const DEAD_HEADERS = {
@@ -93,7 +93,7 @@ export function deadLetterDefaults(defaults: Readonly<Record<string, string>>): 
 /** The `retention.ms` of `configs`, if it exceeds the built-in default. */
 function longerRetention({ 'retention.ms': text }: Readonly<Record<string, string>>): Record<string, string> {
   if (text === undefined) return {}
-  const retention = { 'retention.ms': text }
+  const retention = { 'retention.ms': safePeriod('retention.ms', text) }
   return parseTopicConfig(retention).retentionMs > DEFAULT_TOPIC_CONFIG.retentionMs ? retention : {}
 }
 

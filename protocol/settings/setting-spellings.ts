@@ -6,7 +6,7 @@ import { clusterSetting } from './cluster-config.ts'
 import { TidemarkError } from '../errors.ts'
 import { GROUP_SETTINGS } from './group-config.ts'
 import type { SettingType } from './setting-types.ts'
-import { TOPIC_SETTINGS } from './topic-config.ts'
+import { safePeriod, TOPIC_SETTINGS } from './topic-config.ts'
 import { durationAmbiguity, formatDuration, formatSize, parseSize, parseStoredDuration, usesNewSyntax } from '../units.ts'
 
 type Texts = Readonly<Record<string, string>>
@@ -20,6 +20,11 @@ function kindOf(key: string): SettingType['kind'] | undefined {
 export function settingAmbiguity(key: string, text: string): string | undefined {
   const ambiguity = durationAmbiguity(text, key)
   return ambiguity !== undefined && kindOf(key) === 'duration' ? ambiguity : undefined
+}
+
+/** Describes how a stored ambiguous duration is applied. */
+export function ambiguityEffect(key: string, text: string): string {
+  return safePeriod(key, text) === text ? 'It is read as minutes' : 'It deletes nothing until it is replaced'
 }
 
 /** Returns the error for the first ambiguous duration in `texts`. A value that only repeats the one in `stored` is accepted. */

@@ -7,8 +7,8 @@
 import { TidemarkError } from '../errors.ts'
 import { parseJavaDouble, parseJavaLong, splitList } from './java-values.ts'
 import { checkKept, keptSetting } from './kept-settings.ts'
-import { formatDuration, formatSize, parseSize, parseStoredDuration } from '../units.ts'
-import { inRange, isUnlimited, parseSetting, type Range, type SettingType } from './setting-types.ts'
+import { durationAmbiguity, formatDuration, formatSize, parseSize, parseStoredDuration } from '../units.ts'
+import { inRange, isUnlimited, parseSetting, type Range, type SettingType, UNLIMITED } from './setting-types.ts'
 import { nearestName } from '../nearest-name.ts'
 
 /**
@@ -106,6 +106,15 @@ const DAY_MS = 86_400_000
 const YEARS_MS = 1000 * 365 * DAY_MS
 const MIB = 1024 ** 2
 const INT_MAX = 2 ** 31 - 1
+
+/** The periods after which records or jobs are deleted. */
+const DELETION_PERIODS: ReadonlySet<string> = new Set([
+  'retention.ms',
+  'local.retention.ms',
+  'jobs.retention.ms',
+  'delete.retention.ms',
+  'min.compaction.lag.ms',
+])
 
 const atLeast = (min: number): Range => ({ min, max: Number.POSITIVE_INFINITY })
 
@@ -449,10 +458,17 @@ export function topicSetting(key: string): TopicSetting {
   )
 }
 
+/** A stored period such as `6M` may have been meant as months, so it is replaced by one that deletes nothing. Returns other values as given. */
+export function safePeriod(key: string, text: string): string {
+  if (!DELETION_PERIODS.has(key) || durationAmbiguity(text, key) === undefined) return text
+  const { type } = topicSetting(key)
+  return type.kind === 'duration' && type.unlimited ? UNLIMITED : formatDuration(YEARS_MS)
+}
+
 /** Parses a value in tidemark's or Kafka's syntax. Throws `INVALID_CONFIG` with the key, the value and the allowed values. */
 export function parseTopicSetting(key: string, rules: ValueRules, given: string): string | number | boolean {
   const { type, accepted, list, kafkaValues = {} } = rules
-  const text = given.trim()
+  const text = safePeriod(key, given).trim()
   switch (type.kind) {
     case 'boolean':
       return parseSetting(key, rules, text.toLowerCase())

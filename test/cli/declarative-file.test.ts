@@ -27,6 +27,7 @@ it.for([
   ['topics:\n  a: { partitions: 010 }', '2:8: topics.a.partitions: 010 is ambiguous'],
   ['topics:\n  a:\n    retention:', '3:5: topics.a.retention: the value is missing'],
   ['topics:\n  a: { retention: 7 }', '7 has no unit'],
+  ['topics:\n  a: { retention: 0 }', '0 is ambiguous'],
   ['topics:\n  a: { retention: 1d, retention.ms: 2d }', 'retention.ms is set twice'],
   ['topics:\n  a: { segment.bytes: big }', 'segment.bytes is "big", expected a size'],
   ['topics: [a.b, a_b]', '1:15: topics[1]: topic name a_b differs from a.b'],

@@ -6,6 +6,7 @@ import { durationOf } from '../../cli/terminal/arguments.ts'
 import { alterConfigs } from '../../controller/metadata/configs.ts'
 import { versionWithLevel } from '../../controller/metadata/feature-levels.ts'
 import { createTopics } from '../../controller/metadata/topics.ts'
+import { parseTopicConfig } from '../../protocol/settings/topic-config.ts'
 import { parseTime } from '../../protocol/times.ts'
 import { parseDuration, parseSize } from '../../protocol/units.ts'
 import { clusterOf, commit, createContext, enter } from '../controller/fixtures.ts'
@@ -36,12 +37,18 @@ it('accepts years, Kubernetes sizes and exponents', () => {
 })
 
 it.for([{ file: { archive: { kept: '6M' } } }, { environment: { TIDEMARK_ARCHIVE_KEPT: '6M' } }, { flags: { 'archive.kept': '6M' } }])(
-  'a node loads %j as minutes, with a warning',
-  (sources) => {
-    const ambiguousDurations = [expect.stringMatching(ALTERNATIVES)]
-    expect(loadNodeConfig(sources).config).toMatchObject({ archive: { keptMs: 360_000 }, ambiguousDurations })
-  },
+  'a node refuses %j',
+  (sources) => expect(() => loadNodeConfig(sources)).toThrow(ALTERNATIVES),
 )
+
+it('a stored 6M deletes nothing, and means minutes in other settings', () => {
+  const keys = ['retention.ms', 'local.retention.ms', 'jobs.retention.ms', 'delete.retention.ms', 'min.compaction.lag.ms', 'segment.ms']
+  const { retentionMs, localRetentionMs, jobRetentionMs, deleteRetentionMs, minCompactionLagMs, segmentMs } = parseTopicConfig(
+    Object.fromEntries(keys.map((key) => [key, '6M'])),
+  )
+  expect(Math.min(retentionMs, localRetentionMs, jobRetentionMs, deleteRetentionMs, minCompactionLagMs)).toBe(parseDuration('1000y', 'x'))
+  expect(segmentMs).toBe(360_000)
+})
 
 it('the controller stores only spellings that earlier versions parse', () => {
   const empty = enter(clusterOf(0), 1, { version: versionWithLevel('0.1.0') })

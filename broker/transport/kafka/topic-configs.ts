@@ -13,7 +13,7 @@ import { GROUP_SETTINGS } from '../../../protocol/settings/group-config.ts'
 import { LONG_MAX, parseJavaLong, splitList } from '../../../protocol/settings/java-values.ts'
 import { KEPT_SETTINGS, keptSetting, NO_EFFECT } from '../../../protocol/settings/kept-settings.ts'
 import { UNLIMITED } from '../../../protocol/settings/setting-types.ts'
-import { TOPIC_SETTINGS, type TopicSetting } from '../../../protocol/settings/topic-config.ts'
+import { safePeriod, TOPIC_SETTINGS, type TopicSetting } from '../../../protocol/settings/topic-config.ts'
 import { formatDuration, formatSize, parseSize, parseStoredDuration } from '../../../protocol/units.ts'
 import type { ConfigSourceEntry } from '../../config/config.ts'
 import type { NodeConfig } from '../../config/node-config.ts'
@@ -61,7 +61,7 @@ function unlimitedOf(key: string): string {
 
 /** Converts a stored value to Kafka's format. This is the configured value, which may differ from the effective one. */
 export function toKafkaValue(key: string, stored: string): string {
-  const text = normalized(key, stored)
+  const text = normalized(key, safePeriod(key, stored))
   const { type, kafkaValues } = settingOf(key) ?? {}
   if (type?.kind === 'integer' && type.unlimited && text === UNLIMITED) return '-1'
   if (type?.kind !== 'duration' && type?.kind !== 'size') return kafkaValues?.[text] ?? text

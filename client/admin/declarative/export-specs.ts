@@ -4,6 +4,7 @@ import type { TopicDescription } from '../../../protocol/gen/tidemark/v1/cluster
 import type { Schedule } from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import { fromRecordMessage } from '../../../protocol/records/record-message.ts'
 import { settingAmbiguity } from '../../../protocol/settings/setting-spellings.ts'
+import { safePeriod } from '../../../protocol/settings/topic-config.ts'
 import { formatDuration, formatSize } from '../../../protocol/units.ts'
 import { WEBHOOK_DEFAULTS } from '../../../protocol/webhook-defaults.ts'
 import type { Rule } from '../acl-admin.ts'
@@ -18,8 +19,9 @@ export function topicSpec({ partitions, replicas, hasDefaultReplicas }: TopicDes
   // A topic that stores no partitioner has another one than a new topic would get.
   const own = settings.filter(({ key, source }) => source === 'topic' || key === 'partitioner').sort((a, b) => (a.key < b.key ? -1 : 1))
   const typed = (text: string): unknown => (/^(true|false|-?[1-9]\d{0,14}|0)$/.test(text) ? JSON.parse(text) : text)
-  // A stored `6M` means minutes, and another cluster would refuse it.
-  const valueOf = ({ key, value }: Setting): unknown => (settingAmbiguity(key, value) === undefined ? typed(value) : value.toLowerCase())
+  // Another cluster would refuse a stored `6M`, so export what it means here.
+  const valueOf = ({ key, value }: Setting): unknown =>
+    settingAmbiguity(key, value) === undefined ? typed(value) : safePeriod(key, value).toLowerCase()
   // A replication factor that nobody has chosen would become a choice in the file, and would conflict with it once it is raised.
   const counts = { partitions: partitions.length, ...(!hasDefaultReplicas && { replicas }) }
   return { ...counts, ...Object.fromEntries(own.map((setting) => [setting.key, valueOf(setting)])) }

@@ -3,7 +3,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import type { TopicDescription } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import { parseJavaLong } from '../../../protocol/settings/java-values.ts'
 import { keptSetting } from '../../../protocol/settings/kept-settings.ts'
-import { settingAmbiguity } from '../../../protocol/settings/setting-spellings.ts'
+import { ambiguityEffect, settingAmbiguity } from '../../../protocol/settings/setting-spellings.ts'
 import {
   HOLD_KEY,
   isCompacted,
@@ -43,10 +43,11 @@ export function normalized(key: string, text: string): string {
 /** Refuses and drops each ambiguous duration. One that the topic already has is only a warning, so that it blocks no other change. */
 export function withoutAmbiguities(planner: Planner, topic: DesiredTopic, current: TopicDescription | undefined): DesiredTopic {
   const settings = [...topic.settings].filter(([key, { field, text }]) => {
-    const ambiguity = text === null ? undefined : settingAmbiguity(key, text)
+    if (text === null) return true
+    const ambiguity = settingAmbiguity(key, text)
     if (ambiguity === undefined) return true
     if (current?.configs[key] !== text) return field.fail(ambiguity) ?? false
-    planner.warn(field, `${ambiguity}. The topic already has this value, which is read as minutes`)
+    planner.warn(field, `${ambiguity}. The topic already has this value. ${ambiguityEffect(key, text)}`)
     return true
   })
   return settings.length === topic.settings.size ? topic : { ...topic, settings: new Map(settings) }

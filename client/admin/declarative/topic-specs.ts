@@ -28,6 +28,11 @@ const SYNONYMS = new Map([
 /** A `retention` below this needs a unit. A `retention.ms` never does. */
 const PLAUSIBLE_RETENTION_MS = 3_600_000
 
+function ageOf(field: Field): string | undefined {
+  const text = field.duration(PLAUSIBLE_RETENTION_MS)
+  return text === '0' ? field.fail('0 is ambiguous: write 0ms to delete records at once, or unlimited') : text
+}
+
 export function readTopics(section: Field): DesiredTopic[] {
   const isList = Array.isArray(section.value)
   const named = isList
@@ -72,7 +77,7 @@ function settingsOf(entries: readonly (readonly [string, Field])[]): DesiredTopi
     if (text !== null && field.name(text, () => checkTopicConfig({ [key]: text })) === undefined) return
     settings.set(key, { field, text: text === null ? null : storedSpelling(key, text) })
   }
-  const addAge = (field: Field): void => add('retention.ms', field, () => field.duration(PLAUSIBLE_RETENTION_MS))
+  const addAge = (field: Field): void => add('retention.ms', field, () => ageOf(field))
   for (const [key, field] of entries) {
     if (key === 'configs') for (const [name, setting] of field.entries()) add(name, setting)
     else if (key === 'retention' && isMapping(field.value)) {

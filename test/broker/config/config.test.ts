@@ -211,7 +211,6 @@ describe('the settings table', () => {
     expect(entries.map(({ key }) => key)).toEqual(Object.keys(NODE_SETTINGS))
     const {
       machine: _machine,
-      ambiguousDurations,
       stallTimeoutMs,
       limits,
       groups,
@@ -222,7 +221,6 @@ describe('the settings table', () => {
       tls = {},
       ...rest
     } = config
-    expect(ambiguousDurations).toEqual([])
     expect(stallTimeoutMs).toBe(1000)
     const { oidc = {}, ...ownAuth } = auth
     const values = [limits, groups, queues, transactions, archive, ownAuth, oidc, tls, rest].flatMap((part) => Object.values(part))

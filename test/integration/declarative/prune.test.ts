@@ -147,16 +147,16 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const { admin } = cluster.tm
     await admin.apply({ topics: { existing: { retention: '30d' } } })
     const topics = {
-      zero: { retention: 0 },
+      zero: { retention: '0ms' },
       bytes: { 'retention.bytes': 0 },
       compacted: { 'cleanup.policy': 'compact', retention: '30d' },
       local: { 'local.retention.ms': '1d' },
-      held: { retention: 0, 'retention.hold.unfinished': true },
+      held: { retention: '0ms', 'retention.hold.unfinished': true },
       usual: { 'cleanup.policy': 'compact', retention: 'unlimited' },
       existing: { 'cleanup.policy': '' },
     }
     expect((await admin.diff({ topics })).changes.map(({ warnings }) => warnings.join())).toEqual([
-      expect.stringContaining('retention.ms=0 lets every record be deleted at once'),
+      expect.stringContaining('retention.ms=0ms lets every record be deleted at once'),
       expect.stringContaining('retention.bytes=0 lets every record be deleted at once'),
       expect.stringContaining('retention.ms=30d has no effect'),
       expect.stringContaining('the cluster has no archive'),

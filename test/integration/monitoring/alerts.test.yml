@@ -895,7 +895,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, cluster: a }
             exp_annotations:
-              summary: A setting has the duration unit M, which is read as minutes, not months.
+              summary: A stored setting has the ambiguous duration unit M.
               runbook_url: docs/operations/cluster-alerts.md#ambiguous-duration
 
   - name: one limit reaches 70 %, and another stays below

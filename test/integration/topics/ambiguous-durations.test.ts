@@ -1,4 +1,4 @@
-/** The duration unit `M`: refused in a new setting, and read as minutes with a warning in a stored one. */
+/** The duration unit `M`: refused in a new setting, while a stored one causes a warning and deletes nothing. */
 import kafkajs from 'kafkajs'
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import type { Broker } from '../../../broker/broker.ts'
@@ -18,7 +18,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   let cluster: Deployment
   let broker: Broker
   beforeAll(async () => {
-    const options = new Bucket().options({}, { shared: true, settings: { ambiguousDurations: ['archive.kept is "6M"'] } })
+    const options = new Bucket().options({}, { shared: true })
     const start = { ...options.start, testClock: { offsetMs: 0, attach: (started: Broker) => void (broker = started) } }
     cluster = await deploy({ ...options, start })
     return () => cluster.close()
@@ -72,13 +72,20 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect((await admin.describeTopic('new')).configs).not.toHaveProperty(['retention.ms'])
   })
 
-  it('a stored value blocks no other change, is exported as minutes, and warns until it is replaced', async () => {
+  it('refuses a retention below a second without a unit', async () => {
+    const { admin } = cluster.tm
+    for (const retention of [0, 30, '30', { age: 30 }]) await expect(admin.createTopic('short', { retention })).rejects.toThrow('has no unit')
+    await expect(admin.mirrors.update('mirror', { retention: 30 })).rejects.toThrow('has no unit')
+    await admin.createTopic('short', { retention: '30ms' })
+  })
+
+  it('a stored value blocks no other change, is exported as unlimited, and warns until it is replaced', async () => {
     const { admin } = cluster.tm
     await cluster.createTopic('old')
     await store('topic', 'old', SIX)
     await store('group', 'old', { 'share.record.lock.duration.ms': '6M' })
     await store('cluster', '', { 'segment.ms': '6M' })
-    expect(await warnings()).toMatch(/node \d: archive.kept.*\n.*defaults: segment.ms.*\ntopic old: retention.ms.*180d.*\ngroup old: share/)
+    expect(await warnings()).toMatch(/defaults: segment.ms.*as minutes\ntopic old: retention.ms.*180d.*deletes nothing.*\ngroup old: share/)
     await admin.alterConfigs('old', { set: { ...SIX, 'segment.bytes': '1MiB' } })
     await admin.alterClusterConfigs({ set: { 'segment.bytes': '1MiB' } })
     await admin.groups.pause('old')
@@ -86,7 +93,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const plan = await admin.diff({ topics: { old: { retention: '6M', partitions: 2 } } })
     expect(plan).toMatchObject({ changes: { length: 1 }, warnings: [{ message: expect.stringMatching(ALTERNATIVES) }] })
     const { topics } = (await admin.export()).configuration
-    expect(topics?.['old']).toMatchObject({ 'retention.ms': '6m' })
+    expect(topics?.['old']).toMatchObject({ 'retention.ms': 'unlimited' })
     expect((await admin.diff({ topics: { ...topics, copy: topics?.['old'] } } as Configuration)).changes).toMatchObject([{ name: 'copy' }])
     if (isSecured) {
       const { headers } = await cluster.createUser('viewer', [{ operation: 'describe', cluster: true }])
@@ -96,12 +103,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await warnings()).not.toContain('topic old')
   })
 
-  it('Kafka clients read a stored value as minutes', async () => {
+  it('Kafka clients read a stored value as unlimited', async () => {
     await cluster.createTopic('described')
     await store('topic', 'described', SIX)
     const resources = [{ type: ConfigResourceTypes.TOPIC, name: 'described', configNames: ['retention.ms'] }]
     const described = await (await kafkaAdmin()).describeConfigs({ resources, includeSynonyms: false })
-    expect(described.resources[0]?.configEntries).toMatchObject([{ configValue: '360000' }])
+    expect(described.resources[0]?.configEntries).toMatchObject([{ configValue: '-1' }])
   })
 
   it('a topic with a stored value is restored, and gets its dead-letter topic', async () => {
@@ -117,6 +124,6 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       await job.reject('invalid')
       break
     }
-    await expect.poll(async () => (await tm.admin.describeTopic('archived.g.dead')).configs).toMatchObject(long)
+    await expect.poll(async () => (await tm.admin.describeTopic('archived.g.dead')).configs).toMatchObject({ 'retention.ms': 'unlimited' })
   })
 })
