@@ -16,17 +16,17 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     startWorker(queue)
     // Both queues also have a partition -2, for the deduplication values and for the hold on results. Neither is listed.
     const counts = { topic: 'jobs', partition: 0, ready: 1, blocked: 1, overdue: 2, duplicates: 3, completed: 2 }
-    await expect.poll(() => cluster.tm.admin.queues.describe()).toMatchObject([counts])
+    await expect.poll(() => cluster.tm.admin.queues.describe()).toMatchObject([counts, { topic: 'parts', partition: 0, ready: 1 }])
     const init = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{}' }
     expect(await (await cluster.fetch('/tidemark.v1.Queues/DescribeQueues', init)).json()).toMatchObject({
-      queues: [{ blocked: '1', overdue: '2', duplicates: '3' }],
+      queues: [{ blocked: '1', overdue: '2', duplicates: '3' }, { topic: 'parts' }],
     })
     const metrics = await fromAllNodes(cluster, '/metrics')
     for (const [name, value] of Object.entries({ blocked: 1, overdue_total: 2, duplicates_total: 3, dependencies_stalled: 0 }))
       expect(metrics).toContain(series(name, value))
     expect(metrics.match(/^tidemark_queue_dedupe_ids.*/gm)).toEqual(['tidemark_queue_dedupe_ids{group="g",topic="jobs"} 2'])
     expect(metrics).not.toContain('partition="-')
-    expect(metrics.match(/^tidemark_queues [^0].*/gm)).toEqual(['tidemark_queues 1'])
+    expect(metrics.matchAll(/^tidemark_queues (\d+)/gm).reduce((sum, [, count]) => sum + Number(count), 0)).toBe(2)
 
     // A running cluster accepts a forward jump of its clocks only after an hour.
     await cluster.restart(() => {
