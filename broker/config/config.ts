@@ -221,10 +221,7 @@ export function defaultNodeConfig(overrides: ConfigOverrides = {}): NodeConfig {
 }
 
 /** Builds the frozen `NodeConfig` from parsed values. `NODE_SETTINGS` names the target field of each setting. */
-function configOf(
-  values: Record<string, unknown>,
-  derived: Pick<NodeConfig, 'stallTimeoutMs' | 'machine'>,
-): NodeConfig {
+function configOf(values: Record<string, unknown>, derived: Pick<NodeConfig, 'stallTimeoutMs' | 'machine'>): NodeConfig {
   const get = <T>(key: string): T => values[key] as T
   const config: Record<string, unknown> = { tls: tlsOf(get), ...derived }
   const sections: Record<Section, Record<string, unknown>> = {

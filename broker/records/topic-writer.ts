@@ -80,12 +80,7 @@ export class TopicWriter {
    * Opens a writer for a topic that the caller may write to. A missing topic is created if `auto_create_topics` is on and the caller may
    * create it. Otherwise a missing topic causes a rejection with `UNKNOWN_TOPIC`.
    */
-  static async open(
-    context: RequestContext,
-    broker: TopicWriterDeps,
-    name: string,
-    delay: DelayedWrite,
-  ): Promise<TopicWriter> {
+  static async open(context: RequestContext, broker: TopicWriterDeps, name: string, delay: DelayedWrite): Promise<TopicWriter> {
     context.access.check('write', 'topic', name)
     if (isReservedTopic(broker.view.image, name)) throw internalTopicError(name)
     const request = { topics: [name], create: [name], all: false, current: false, maxWaitMs: 0, afterVersion: 0 }

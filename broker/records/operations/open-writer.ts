@@ -8,11 +8,7 @@ export type OpenWriterDeps = TopicWriterDeps & {
   writeDelayed(context: RequestContext, topic: TopicMetadata, records: readonly NewRecord[]): Promise<WrittenRecord[]>
 }
 
-export async function openWriter(
-  context: RequestContext,
-  broker: OpenWriterDeps,
-  topic: string,
-): Promise<TopicWriter> {
+export async function openWriter(context: RequestContext, broker: OpenWriterDeps, topic: string): Promise<TopicWriter> {
   await broker.time.whenKnown()
   return TopicWriter.open(context, broker, topic, (metadata, records) => broker.writeDelayed(context, metadata, records))
 }

@@ -209,18 +209,7 @@ describe('the settings table', () => {
       flags: { 'tls.cert': 'a', 'tls.key': 'b', 'auth.oidc_issuer': 'https://login.example.com', 'auth.oidc_audience': 'c' },
     })
     expect(entries.map(({ key }) => key)).toEqual(Object.keys(NODE_SETTINGS))
-    const {
-      machine: _machine,
-      stallTimeoutMs,
-      limits,
-      groups,
-      queues,
-      transactions,
-      archive,
-      auth,
-      tls = {},
-      ...rest
-    } = config
+    const { machine: _machine, stallTimeoutMs, limits, groups, queues, transactions, archive, auth, tls = {}, ...rest } = config
     expect(stallTimeoutMs).toBe(1000)
     const { oidc = {}, ...ownAuth } = auth
     const values = [limits, groups, queues, transactions, archive, ownAuth, oidc, tls, rest].flatMap((part) => Object.values(part))

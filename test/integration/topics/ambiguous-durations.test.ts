@@ -74,7 +74,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 
   it('refuses a retention below a second without a unit', async () => {
     const { admin } = cluster.tm
-    for (const retention of [0, 30, '30', { age: 30 }]) await expect(admin.createTopic('short', { retention })).rejects.toThrow('has no unit')
+    for (const retention of [0, 30, '30', { age: 30 }])
+      await expect(admin.createTopic('short', { retention })).rejects.toThrow('has no unit')
     await expect(admin.mirrors.update('mirror', { retention: 30 })).rejects.toThrow('has no unit')
     await admin.createTopic('short', { retention: '30ms' })
   })
