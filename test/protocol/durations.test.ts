@@ -63,7 +63,14 @@ it('the controller stores only spellings that earlier versions parse', () => {
   const altered = alterConfigs(image, { resources, validateOnly: false })
   const { topics, groupConfigs, clusterConfigs } = commit(image, altered)
   expect([topics.get('t')?.configs, groupConfigs.get('g'), clusterConfigs]).toEqual([
-    { 'retention.ms': '365d', 'retention.bytes': '10GiB', 'local.retention.ms': '7d', 'segment.ms': '24H', 'segment.bytes': '1MiB' },
+    {
+      partitioner: 'murmur2',
+      'retention.ms': '365d',
+      'retention.bytes': '10GiB',
+      'local.retention.ms': '7d',
+      'segment.ms': '24H',
+      'segment.bytes': '1MiB',
+    },
     { 'share.record.lock.duration.ms': '1m' },
     { 'retention.ms': '730d', 'leader.replication.throttled.rate': '5MiB' },
   ])
