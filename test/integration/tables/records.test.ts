@@ -37,7 +37,8 @@ describe('keys and values', () => {
       [0xe4, 0xf6, 0x61].map((byte) => ({ key: Buffer.of(byte), value: 'x' })),
     )
     await using table = await cluster.tm.table(topic('latin-keys', { key: 'string', value: 'string' }))
-    expect([...table.keys()]).toEqual(['a'])
+    expect([table.has('a'), table.size]).toEqual([true, 3])
+    expect(() => [...table.keys()]).toThrow('not UTF-8')
   })
 
   it('ignores records without a key, and distinguishes a JSON null from a tombstone', async () => {
