@@ -84,7 +84,7 @@ function Promote({ mirror: { name, partitions }, onDone, onClose }: Props) {
   const lag = selected.reduce((sum, one) => sum + Number(one.lag), 0)
   const lagMs = selected.reduce((max, one) => Math.max(max, numberOf(one.lagMs)), 0)
   const promote = async (): Promise<void> => {
-    const { partitions: ends } = await call('Mirrors', 'promoteMirror', { name, topics: topic === '' ? [] : [topic], force })
+    const { partitions: ends } = await call('Mirrors', 'promoteMirror', { name, ...(topic !== '' && { topics: [topic] }), force })
     const aborted = ends.flatMap((end) =>
       end.abortedTransactions.map((one) => `producer ${one.producerId} at offset ${one.firstOffset} of ${end.topic}-${end.partition}`),
     )
