@@ -65,7 +65,7 @@ export function tableWarnings(image: Image, route: StoredRoute, lost: number): s
     )
   if (lost > 0)
     warnings.push(
-      `records of the compacted topic ${source} were removed before the route read them, so ${target} can have keys that were deleted; create the route again and a new target`,
+      `records of the compacted topic ${source} were removed before the route read them, so ${target} can have keys that were deleted; create the route again with a new target`,
     )
   return warnings
 }
