@@ -29,7 +29,7 @@ it('labels the grid lines of the lag with their own values', async (context) => 
   await cluster.createTopic('orders', { partitions: 1 })
   const records = Array.from({ length: 6 }, () => ({ value: 'old', timestamp: Date.now() - 3 * 3_600_000 }))
   await cluster.tm.producer().send('orders', records)
-  await cluster.tm.admin.groups.resetOffsets('billing', 'earliest', { topics: [{ topic: 'orders', partitions: [] }] })
+  await cluster.tm.admin.groups.resetOffsets('billing', 'earliest', { topics: [{ topic: 'orders' }] })
   const labels = await labelsAfter(await open(context, cluster, '#/groups'), 'billing')
   await expect
     .poll(async () => (await labels()).filter((label) => !label.includes(':')).toSorted())

@@ -51,7 +51,7 @@ it('reports missing data while a node is down, and completes the pages when it r
   await tm.admin.createTopic('orders', { partitions: 3, replicas: 1 })
   const producer = tm.producer()
   for (const partition of [0, 1, 2]) await producer.send('orders', { value: `in ${partition}`, partition })
-  await tm.admin.groups.resetOffsets('billing', 'earliest', { topics: [{ topic: 'orders', partitions: [] }] })
+  await tm.admin.groups.resetOffsets('billing', 'earliest', { topics: [{ topic: 'orders' }] })
   const { partitions } = await tm.admin.describeTopic('orders')
   const lost = partitions.findIndex(({ leader }) => leader !== entry.nodeId)
   const node = await cluster.leaderOf('orders', lost)

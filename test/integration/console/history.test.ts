@@ -52,7 +52,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     for (let number = 0; number < 10; number++)
       await tm.producer().send('orders', { value: `${number}`, partition: number % 2, timestamp: writtenMs })
     const groups = ['billing', ...Array.from({ length: 8 }, (_, at) => `group-${at}`)]
-    for (const group of groups) await tm.admin.groups.resetOffsets(group, 'earliest', { topics: [{ topic: 'orders', partitions: [] }] })
+    for (const group of groups) await tm.admin.groups.resetOffsets(group, 'earliest', { topics: [{ topic: 'orders' }] })
     for await (const job of tm.queue('orders', { group: 'mailers' }).receive({ max: 1 })) {
       await job.ack()
       break

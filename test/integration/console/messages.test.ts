@@ -63,7 +63,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     const markup = '<img src=x onerror="document.title=1"><script>document.title=2</script>'
     await cluster.createTopic('orders', { partitions: 1 })
     await tm.producer().send('orders', { key: markup, value: `{"a": "${markup.replaceAll('"', "'")}"}`, headers: { [markup]: markup } })
-    await tm.admin.groups.resetOffsets(markup, 'earliest', { topics: [{ topic: 'orders', partitions: [] }] })
+    await tm.admin.groups.resetOffsets(markup, 'earliest', { topics: [{ topic: 'orders' }] })
     const page = await open(context, cluster, '#/topics/orders')
     await page.getByText(markup).first().click()
     await page.getByLabel('Value', { exact: true }).getByText("<img src=x onerror='document.title=1'>").waitFor()

@@ -19,7 +19,7 @@ function json(body: object, headers: object = {}) {
 }
 
 function fromStart(cluster: Deployment, group: string, topic: string): Promise<unknown> {
-  return cluster.tm.admin.groups.resetOffsets(group, 'earliest', { topics: [{ topic, partitions: [] }] })
+  return cluster.tm.admin.groups.resetOffsets(group, 'earliest', { topics: [{ topic }] })
 }
 
 async function settleOne({ tm }: Deployment, topic: string, group: string, outcome: 'ack' | 'reject' | 'release'): Promise<void> {

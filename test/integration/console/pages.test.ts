@@ -68,7 +68,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await cluster.createTopic('orders', { partitions: 2 })
     await tm.producer().send('orders', { key: 'c1', value: 'first message', partition: 0 })
     await tm.producer().send('orders', { key: 'c2', value: 'second', partition: 1 })
-    await tm.admin.groups.resetOffsets('billing', 'earliest', { topics: [{ topic: 'orders', partitions: [] }] })
+    await tm.admin.groups.resetOffsets('billing', 'earliest', { topics: [{ topic: 'orders' }] })
     await tm.admin.schedules.create('nightly', { to: 'orders', cron: '@daily', value: 'close the day' })
     for await (const job of tm.queue('orders', { group: 'mailers' }).receive({ max: 1 })) {
       await job.reject('too late')
