@@ -289,9 +289,9 @@ describe('a reset target', () => {
   })
 })
 
-it('group describe warns about members with different filters', async () => {
+it('group describe warns about members that wait because of their filter', async () => {
   const topic = await filled('mixed', 2)
   await using tm = await connect(node().address)
   for (const filter of ['key=a', 'key=b']) void tm.consumer(topic, { group: 'mixed', start: 'latest', filter }).run(() => {})
-  await expect.poll(async () => (await cli(['group', 'describe', 'mixed'])).stderr).toContain('read mixed with different filters')
+  await expect.poll(async () => (await cli(['group', 'describe', 'mixed'])).stderr).toContain('wait for mixed, because')
 })

@@ -87,7 +87,7 @@ export interface GroupDescription {
   readonly coordinatorId: number
   /** Whether delivery to the group is paused. Kafka consumers keep consuming regardless. */
   readonly isPaused: boolean
-  /** The topics that members read with different filters. */
+  /** The topics for which members wait, because others read them with a different filter. */
   readonly filterMismatchTopics: string[]
 }
 
