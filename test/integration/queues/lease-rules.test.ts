@@ -134,7 +134,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     for (const job of await receive(latest)) await settles('reject', job)
     await until({ deadLettered: 2 })
     await producer.send('redriven', { key: 'a', value: 'new' })
-    expect(await cluster.tm.admin.queues.deadLetters.redrive(name)).toMatchObject({ count: 2 })
+    expect(await cluster.tm.admin.queues.deadLetters.redrive(name, { allGroups: true })).toMatchObject({ count: 2 })
     for (const group of groups) expect(await receive({ ...latest, group })).toMatchObject([{ offset: 2 }, { offset: 4 }])
     await until({ superseded: 1, ready: 0 })
   })

@@ -68,3 +68,25 @@ it.for([1, 2])('every finished job keeps one outcome, which its waiter has seen 
     expect(await settle(s, outcomes(open('later').queue))).toEqual(results)
   }),
 )
+
+it('a coordinator that dies between writing results and indexing them leaves no duplicates', () =>
+  play({ seed: 1 }, async (s) => {
+    const { cluster } = s
+    const { tm } = cluster.openClient('app')
+    await cluster.run(s.admin.createTopic('jobs', { partitions: 1, replicas: 3 }))
+    const queue = tm.queue('jobs', { group: 'g', results: 'string' })
+    await settle(s, tm.producer().send('jobs', { value: 'first' }))
+    void queue.work(({ value }) => String(value))
+    await settle(s, queue.result({ partition: 0, offset: 0n }))
+    await s.advance(3000)
+    const topicId = cluster.image.topics.get('jobs.g.results')?.topicId ?? expect.unreachable()
+    const coordinator = cluster.nodes.find(({ life }) => life?.inside?.broker()?.lazyQueues.present?.coordinator.states().length)
+    void tm.producer().send('jobs', { value: 'second' })
+    expect(await cluster.until(() => cluster.oracles.committed(topicId, 0) === 2, 10_000)).toBe(true)
+    coordinator!.kill()
+    await s.advance(20_000)
+    coordinator!.start()
+    const stored = await settle(s, Array.fromAsync(tm.consumer('jobs.g.results', { start: 'earliest', end: 'now' })))
+    expect(stored.map(({ value }) => String(value))).toEqual(['first', 'second'])
+    expect(await settle(s, queue.result({ partition: 0, offset: 1n }))).toBe('second')
+  }))
