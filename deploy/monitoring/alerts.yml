@@ -353,7 +353,7 @@ groups:
           severity: critical
         annotations:
           summary: "A topic refuses writes, because its expired records are filling the disk."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#held-retention"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#writes-refused-for-held-retention"
 
       - alert: TidemarkQueueResultsBlocked
         expr: max by (cluster) (tidemark_node_warning{code="QUEUE_RESULTS_BLOCKED"}) == 1

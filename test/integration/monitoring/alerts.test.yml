@@ -464,7 +464,7 @@ tests:
           - exp_labels: { severity: critical, cluster: a }
             exp_annotations:
               summary: A topic refuses writes, because its expired records are filling the disk.
-              runbook_url: docs/operations/application-alerts.md#held-retention
+              runbook_url: docs/operations/application-alerts.md#writes-refused-for-held-retention
 
   - name: old dead letters move to another node
     interval: 1m
