@@ -2,6 +2,7 @@
  * JSON for `json()` and job progress. An ordinary value takes the native functions, and only one that they might change takes a slow path.
  * `scripts/bench/json-codec.ts` measures the cost of the checks.
  */
+import { isDate } from 'node:util/types'
 import { isUnrepresentable, stringifyChecked } from './lossless-json.ts'
 
 /** The length of 2^53. Every shorter integer is safe. */
@@ -91,7 +92,7 @@ function isObjectIntact(object: object): boolean {
 
 /** Undefined if it depends on the properties. */
 function verdictOnInstance(instance: object): boolean | undefined {
-  if (instance instanceof Date) return !Number.isNaN(instance.getTime())
+  if (isDate(instance)) return !Number.isNaN(instance.getTime())
   if (instance instanceof Buffer) return true
   if ('toJSON' in instance && typeof instance.toJSON === 'function') return isIntact(instance.toJSON(''))
   return isUnrepresentable(instance) ? false : undefined

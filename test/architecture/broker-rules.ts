@@ -39,7 +39,7 @@ export function checkMonitoringIsListed(sources: readonly Source[]): Finding[] {
 /** The functions and classes outside `operations/` that a transport may import, by reason. Types and constants are always allowed. */
 export const TRANSPORT_IMPORTS: Readonly<Record<string, string>> = {
   'convert or classify values': `abortedForKafka frameIn fromParticipantSets fromScheduleMessage headersWhenMoved isFinal partitionKey
-    partitionOf requiresSchema selectionOf toParticipantSets toScheduleMessage topicIdOf webhookAction writeAssignment writeSubscription`,
+    partitionOf selectionOf toParticipantSets toScheduleMessage topicIdOf webhookAction writeAssignment writeSubscription`,
   'are errors': 'invalidRecordError RegistryError sourceError StaleConnectionError',
   'hold the state of one request or connection': `DecodingFilter FetchSession FilteredReader FirstBatches freeRead LeaderSessions
     TopicPatterns TopicReader TopicWriter`,

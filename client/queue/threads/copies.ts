@@ -40,8 +40,9 @@ export function copyAsJson(root: unknown): Uint8Array {
     // The codec refuses these, and a cycle.
     if (types.isMap(value) || types.isSet(value) || Error.isError(value) || isInvalidDate(value) || ancestors.has(value)) return value
     const tag = Object.prototype.toString.call(value)
+    // A clone of such an object, as of `Headers`, may be empty. Cloning a symbol fails.
     if (types.isPromise(value) || (tag !== '[object Object]' && !Array.isArray(value) && Object.keys(value).length === 0))
-      throw new TypeError(`JSON cannot represent ${tag}; convert it to plain data first`)
+      return Symbol(tag)
     if ((JSON as unknown as { isRawJSON(value: object): boolean }).isRawJSON(value)) {
       numbers.push({ text: JSON.stringify(value) })
       return numbers.at(-1)
