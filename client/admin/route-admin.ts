@@ -89,8 +89,8 @@ export class RouteAdmin {
     const { from, to, filter, start, signal } = options
     if (start !== undefined) checkChoice(start, ['latest', 'earliest'], 'start')
     if (from === undefined || to === undefined) throw new TidemarkError('USAGE', `route ${name} needs the options from and to`)
-    const fromStart = start === undefined ? undefined : start === 'earliest'
-    const route = { name, source: nameOf(from), target: nameOf(to), filter: await conditionsOf(filter), fromStart }
+    const position = { fromStart: start === 'earliest', fromEnd: start === 'latest' }
+    const route = { name, source: nameOf(from), target: nameOf(to), filter: await conditionsOf(filter), ...position }
     const { created } = await change(this.#client, 'createRoute', route, { signal })
     return { created }
   }

@@ -71,7 +71,7 @@ function NewRoute({ onClose }: { readonly onClose: () => void }) {
   const [filter, setFilter] = useState('')
   const [fromStart, setFromStart] = useState(false)
   const create = async (): Promise<void> => {
-    await call('Routes', 'createRoute', { name, source, target, filter: conditionsOf(filter), ...(fromStart && { fromStart }) })
+    await call('Routes', 'createRoute', { name, source, target, filter: conditionsOf(filter), fromStart })
     go(hrefOf(['routes', name]))
   }
   return (

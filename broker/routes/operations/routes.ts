@@ -26,8 +26,9 @@ import { awaitApplied, type ReportDeps } from './reports.ts'
 export type RouteOperationDeps = ReportDeps & GroupNameDeps
 
 export interface CreateRouteRequest extends Pick<StoredRoute, 'name' | 'source' | 'target' | 'filter'> {
-  /** If true, the existing records of the source are copied too. Default: only between two compacted topics. */
-  readonly fromStart?: boolean | undefined
+  /** If true, the existing records are copied too. That is the default between two compacted topics, unless `fromEnd` is set. */
+  readonly fromStart: boolean
+  readonly fromEnd: boolean
 }
 
 export interface UpdateRouteRequest {
@@ -41,7 +42,7 @@ const ROUTE_ID_BYTES = 8
 
 /** Creates a route, and resolves when it is durable. Resolves with false if an identical route exists. */
 export async function createRoute(context: RequestContext, broker: RouteOperationDeps, request: CreateRouteRequest): Promise<boolean> {
-  const { name, source, target, filter } = request
+  const { name, source, target, filter, fromStart, fromEnd } = request
   const { access } = context
   broker.checkServing()
   authorize(access, routePermissions(request))
@@ -51,6 +52,7 @@ export async function createRoute(context: RequestContext, broker: RouteOperatio
     if (isInternalTopic(topic)) throw invalidRequest(`cannot create a route from or to the internal topic ${topic}`)
   }
   Filter.from(filter)
+  if (fromStart && fromEnd) throw invalidRequest('from_start and from_end cannot be combined')
   const isCreated = await retryOnConflict(async () => {
     await broker.catchUp.requireSync()
     const { image } = broker.view
@@ -67,7 +69,7 @@ export async function createRoute(context: RequestContext, broker: RouteOperatio
     // Like a producer, the route creates its target if `auto_create_topics` allows it.
     await TopicWriter.open(context, broker, target, () => Promise.resolve([]))
     await enableFeature(broker, 'routes', context.signal)
-    const start = startOf(broker, logs, request.fromStart ?? tablesOf(broker.view.image, request) !== undefined)
+    const start = startOf(broker, logs, fromStart || (!fromEnd && tablesOf(broker.view.image, request) !== undefined))
     const routeId = broker.runtime.random.bytes(ROUTE_ID_BYTES).toString('hex')
     const after = { name, routeId, source, target, filter, ...start, ...ownerOf(context) }
     await broker.controller.send('alterRoute', { name, before: undefined, after }, context).catch(recheckLoop)

@@ -19,8 +19,10 @@ export interface CreateRouteRequest {
   target: string;
   /** Conditions that a record must match, such as `header.type=order.*`, `key=c1` or `value.level=error`. If empty, all records are copied. */
   filter: string[];
-  /** Also copy the records that are already in the source topic. If absent, they are copied only between two compacted topics. */
-  fromStart?: boolean | undefined;
+  /** Also copy the records that are already in the source topic. That is the default between two compacted topics. */
+  fromStart: boolean;
+  /** Copy only new records, even between two compacted topics. */
+  fromEnd: boolean;
 }
 
 /** Returned when the route is durable. */
@@ -124,7 +126,7 @@ export interface DeleteRouteResponse {
 }
 
 function createBaseCreateRouteRequest(): CreateRouteRequest {
-  return { name: "", source: "", target: "", filter: [], fromStart: undefined };
+  return { name: "", source: "", target: "", filter: [], fromStart: false, fromEnd: false };
 }
 
 export const CreateRouteRequest: MessageFns<CreateRouteRequest> = {
@@ -141,8 +143,11 @@ export const CreateRouteRequest: MessageFns<CreateRouteRequest> = {
     for (const v of message.filter) {
       writer.uint32(34).string(v!);
     }
-    if (message.fromStart !== undefined) {
+    if (message.fromStart !== false) {
       writer.uint32(40).bool(message.fromStart);
+    }
+    if (message.fromEnd !== false) {
+      writer.uint32(48).bool(message.fromEnd);
     }
     return writer;
   },
@@ -198,6 +203,14 @@ export const CreateRouteRequest: MessageFns<CreateRouteRequest> = {
             }
 
             message.fromStart = reader.bool();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.fromEnd = reader.bool();
             continue;
           }
         }
