@@ -43,6 +43,9 @@ other numbers, create the topic before the first group is used: \`tidemark topic
 
 The queue's coordinator reports these metrics, and counts each combination of group and partition as one queue. Job state and leases are
 stored in the topic \`__queue_state\` (\`queues.state_partitions\`), which is created and replicated like \`__consumer_offsets\`.`,
+  retention: `## Retention
+
+The leader of each partition reports these metrics, as of its last retention check.`,
   deadLetters: `## Dead letters
 
 The leader of each partition of a dead-letter topic reports these metrics. They come from the log, so they cover queues, webhooks and
