@@ -182,7 +182,7 @@ const ROWS = {
     field: 'autoCreateTopics',
     type: { kind: 'boolean' },
     defaultText: 'false',
-    text: 'Whether a missing topic is created with default settings when a client starts producing to it or consuming from it.',
+    text: 'Whether a missing topic is created with default settings when a client starts producing to it or consuming from it. AMQP clients may then also connect to any virtual host.',
   },
   default_partitions: {
     field: 'defaultPartitions',
