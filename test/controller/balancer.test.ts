@@ -140,6 +140,7 @@ describe('topics of a single node', () => {
     expect([cluster.shapes()[0], [...cluster.throttles]]).toEqual(['1/1', [RAISE_BYTES_PER_SECOND]])
     await cluster.pass(12)
     expect(cluster.shapes()).toEqual(['3/2', '3/2', '3/1', '1/1', '1/1', '1/1'])
+    expect(Math.min(...Object.values(cluster.counts())), 'leaders on the least loaded node').toBeGreaterThanOrEqual(10)
   })
 
   it('wait for disk space, count the copies in progress against it, and use the throttle of a receiving node', async () => {

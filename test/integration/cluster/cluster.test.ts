@@ -182,7 +182,7 @@ describe('a single node', () => {
     const [first] = (await clusterOf(1, { voters: [] })) as [TestNode]
     await first.start()
     const tm = await client(first)
-    await tm.admin.createTopic('orders', { partitions: 3 })
+    await tm.admin.createTopic('orders', { partitions: 3, replicas: 1 })
     await send(tm, 'orders', 0, 100)
     const group = { group: 'billing', start: 'earliest' } as const
     for await (const message of tm.consumer('orders', group)) {
