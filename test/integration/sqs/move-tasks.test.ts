@@ -59,7 +59,10 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       ])
     expect([(await valuesOf('first')).slice(2), (await valuesOf('second')).slice(10).sort()]).toEqual([['a'], TEN])
     expect(await dead.counts()).toEqual([0, 1, 0])
-    expect(await shared.cluster.tm.admin.queues.peek({ topic: 'first', group: 'auditors' }, 0)).toMatchObject([{ offset: 0n }, { offset: 1n }])
+    expect(await shared.cluster.tm.admin.queues.peek({ topic: 'first', group: 'auditors' }, 0)).toMatchObject([
+      { offset: 0n },
+      { offset: 1n },
+    ])
   })
 
   it('moves a message any number of times', async () => {
