@@ -34,12 +34,8 @@ const untilUnresolved = (topic: string, count: number) =>
 
 /** Writes `count` jobs, and resolves when they are dead letters. */
 async function fail({ topic, group }: QueueName, count: number): Promise<void> {
-  const producer = cluster.tm.producer()
-  for (let sent = 0; sent < count; sent += 10_000)
-    await producer.send(
-      topic,
-      times(Math.min(10_000, count - sent), () => ({ value: 'x' })),
-    )
+  const records = times(count, () => ({ value: 'x' }))
+  await cluster.tm.producer().send(topic, records)
   const stop = new AbortController()
   const handler = (): never => {
     throw new Error('the bank is closed')
@@ -144,7 +140,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await Promise.all([create('abandoned'), create('small'), create('failing', {}), create('other')])
     await cluster.tm.queue('abandoned', { group: 'g' }).add(randomBytes(200 * 1024))
     await textQueue(cluster.tm, 'small').add('x')
-    await fail({ topic: 'failing', group: 'g' }, LETTER_COUNT)
+    await fail({ topic: 'failing', group: 'g' }, 100)
+    // The other letters are written as a consumer group would, which is much faster than failing jobs.
+    const origin = { topic: 'failing', group: 'g', partition: '0', offset: '0' }
+    const headers = Object.fromEntries(Object.entries(origin).map(([name, value]) => [`tidemark-dead-${name}`, value]))
+    const [producer, letters] = [cluster.tm.producer(), times(100, () => ({ value: 'x', headers }))]
+    for (let count = 100; count < LETTER_COUNT; count += 100) await producer.send('failing.g.dead', letters)
     await untilUnresolved('failing.g.dead', LETTER_COUNT)
     await admin.alterConfigs('failing.g.dead', { set: EXPIRED })
     await untilHeld('failing.g.dead', 'unresolved dead letters')
