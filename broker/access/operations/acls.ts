@@ -117,12 +117,15 @@ export async function checkAccess(
   const { admins } = broker.config.auth
   const isAdmin = admins.some((admin) => request.principal === `User:${admin}`)
   if (isAdmin) return { isAllowed: true, rule: undefined, isAdmin }
-  const acls = allAcls(broker)
+  const [only, ...more] = [...added, ...removed]
+  const previewed = more.length === 0 ? only : undefined
+  // Index only the ACLs that can matter, because a cluster can have very many.
+  const principals = new Set(['User:*', request.principal, previewed?.principal])
+  const acls = allAcls(broker).filter(({ principal }) => previewed?.principal === 'User:*' || principals.has(principal))
   const keyOf = (value: Acl): string => accessKey({ $case: 'acl', value })
   const removedKeys = new Set(removed.map(keyOf))
   const after = indexOf([...(removed.length === 0 ? acls : acls.filter((acl) => !removedKeys.has(keyOf(acl)))), ...added])
-  const [only, ...more] = [...added, ...removed]
-  const changed = only === undefined || more.length > 0 ? undefined : changedAccess(only, acls, indexOf(acls), after, admins)
+  const changed = previewed && changedAccess(previewed, acls, indexOf(acls), after, admins)
   return { ...after.decide({ ...request, type: request.resourceType, name: request.resourceName }), isAdmin, changed }
 }
 

@@ -1,5 +1,4 @@
 /** Reads and plans the `acls` section. ACLs are added, and with `prune` those of the configuration's users are also removed. */
-import { isIP } from 'node:net'
 import { isDeepStrictEqual } from 'node:util'
 import type { AccessRule } from '../../../protocol/gen/tidemark/v1/access.ts'
 import { type Rule, RuleAdmin, type RuleResource, ruleOf, wireFilter, wireRule } from '../acl-admin.ts'
@@ -96,7 +95,17 @@ export async function planAcls(planner: Planner, section: Field, desired: readon
   // An empty request checks the caller's permission and changes nothing.
   if (added.size + removed.length > 0)
     await client.call('addRules', { rules: [] }, call).catch((error: unknown) => planner.rejected(section, error))
+  await validate(planner, section, [...added.values()])
   return [...additionStages(planner, [...added.values()]), ...removalStages(planner, section, removed, current.length + added.size)]
+}
+
+/** A node refuses to preview an ACL that it would refuse to add. The access that is checked does not matter. */
+async function validate(planner: Planner, section: Field, added: readonly Rule[]): Promise<void> {
+  const access = { principal: '', host: '', operation: 'describe', resourceType: 'topic', resourceName: '*', removed: [] }
+  for (const rules of inRequests(added, ACLS_PER_REQUEST))
+    await planner.client
+      .call('checkAccess', { ...access, added: rules.map(wireRule) }, planner.call)
+      .catch((error: unknown) => planner.rejected(section, error))
 }
 
 function grantsAclChanges(rule: Rule): boolean {
@@ -135,13 +144,11 @@ function removalStages(planner: Planner, section: Field, removed: readonly Rule[
 }
 
 function changeOf(rule: Rule): PlannedChange {
-  const { user, operation, host = '*' } = rule
+  const { operation } = rule
   const locksOut = rule.denied === true && 'cluster' in rule && ['all', 'alter', 'describe'].includes(operation)
   const warnings = [
     ...(locksOut ? ['prevents the user from applying ACLs, unless it is a superuser'] : []),
     ...(OPERATIONS[kindOf(rule)].includes(operation) ? [] : [`${operation} is not a usual operation for a ${kindOf(rule)}`]),
-    ...(/^.+\*$/.test(user) ? [`user names have no prefix match, so the ACL applies only to a user named ${user}`] : []),
-    ...(host === '*' || isIP(host) !== 0 ? [] : [`${host} is not an IP address, so the ACL matches no client`]),
   ]
   return { action: 'create', kind: 'acl', name: formatRule(rule), fields: [], warnings }
 }

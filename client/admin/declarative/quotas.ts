@@ -112,15 +112,8 @@ function withPruned(
   return [...desired.values()]
 }
 
-/** Warns about names that are valid, but that do not match the users or clients that their author probably meant. */
-function warningsOf({ user = '', clientId = '' }: QuotaSubject): string[] {
-  const hasStar = user.endsWith('*') || clientId.endsWith('*')
-  return [
-    ...(hasStar ? ['* is not a wildcard in a quota; for a default quota, use eachUser or eachClient'] : []),
-    ...(user.startsWith('User:')
-      ? [`a quota names its user without the prefix User:, so this one does not apply to ${user.slice(5)}`]
-      : []),
-  ]
+function warningsOf({ clientId = '' }: QuotaSubject): string[] {
+  return clientId.endsWith('*') ? ['* is not a wildcard in a quota; for a default quota, use eachClient'] : []
 }
 
 async function validate(planner: Planner, batch: readonly DesiredQuota[]): Promise<void> {

@@ -74,20 +74,20 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await admin.apply(wanted, { confirm: () => true })).toMatchObject([{ name: 'confirmed', status: 'applied' }])
   })
 
-  it('warns about ACLs and quotas whose user name does not match as it seems to', async () => {
-    const { changes } = await cluster.tm.admin.diff({
-      quotas: [
-        { user: 'User:bob', produce: '1MiB' },
-        { user: 'team-*', produce: '1MiB/s' },
-      ],
-      acls: ['team-*', '*'].map((user) => ({ user, operation: 'read', topic: 'secret', denied: true })),
-    })
-    expect(changes.map(({ warnings }) => warnings.join())).toEqual([
-      expect.stringContaining('does not apply to bob'),
-      expect.stringContaining('not a wildcard'),
-      expect.stringContaining('only to a user named team-*'),
-      '',
-    ])
+  it('refuses ACLs and quotas that would not match as they seem to, before any change', async () => {
+    const { admin } = cluster.tm
+    const deny = { user: '*', operation: 'read', topic: 'secret', denied: true } as const
+    const refusals: [Configuration, string][] = [
+      [{ quotas: [{ user: 'User:bob', produce: '1MiB' }] }, 'starts with User:'],
+      [{ quotas: [{ user: 'team-*', produce: '1MiB/s' }] }, 'prefix'],
+      [{ acls: [{ ...deny, user: 'team-*' }] }, 'prefix'],
+      [{ acls: [deny, { ...deny, host: 'localhost' }] }, 'must be an IP address'],
+    ]
+    for (const [configuration, problem] of refusals)
+      await expect(admin.apply({ topics: ['unapplied'], ...configuration })).rejects.toThrow(problem)
+    expect((await admin.listTopics()).map(({ name }) => name)).not.toContain('unapplied')
+    const { changes } = await admin.diff({ quotas: [{ clientId: 'team-*', produce: '1MiB' }], acls: [{ ...deny, host: '10.0.0.0/8' }] })
+    expect(changes.map(({ warnings }) => warnings.join())).toEqual([expect.stringContaining('not a wildcard'), ''])
   })
 
   it('an updated schedule runs at its new time, with its new record', async () => {
