@@ -5,7 +5,7 @@ import type { TidemarkError } from '../../../protocol/errors.ts'
 import { checkCount, invalidRequest } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { type AclOperation, CLUSTER_NAME, type ResourceType } from '../access.ts'
-import { isAddressOrNetwork, matchesAsText } from '../acl-hosts.ts'
+import { includesHost, isAddressOrNetwork, matchesAsText } from '../acl-hosts.ts'
 import type { Verdict } from '../acl-index.ts'
 import { changedAccess, indexOf } from '../acl-preview.ts'
 import { newAclError } from '../acl-validation.ts'
@@ -91,13 +91,22 @@ export async function removeAcls(context: RequestContext, broker: AclsDeps, filt
   const all = allAcls(broker)
   const principals = new Set(filters.map(({ principal }) => principal))
   const named = all.filter(({ principal }) => principals.has(principal))
-  const results = filters.map((filter) => ({ error: undefined, removed: matching(filter.principal === undefined ? all : named, filter) }))
+  const results = filters.map((filter) => selectRemoved(filter.principal === undefined ? all : named, filter))
   const records = [...new Set(results.flatMap(({ removed }) => removed))].map((value) => ({
     entry: { $case: 'acl' as const, value },
     removed: true,
   }))
   await storeEntries(context, broker, records)
   return results
+}
+
+/** Refuses a filter that misses an ACL only by the spelling of its host. Removing every spelling would also undo a respelling by `apply`. */
+function selectRemoved(acls: readonly Acl[], filter: AclFilter): RemovedAcls {
+  const removed = matching(acls, filter)
+  const { host } = filter
+  if (removed.length > 0 || host === undefined) return { error: undefined, removed }
+  const other = matching(acls, { ...filter, host: undefined }).find((acl) => includesHost(acl.host, host) && includesHost(host, acl.host))
+  return { error: other && invalidRequest(`the ACL is stored with the host ${other.host}; use that spelling to remove it`), removed }
 }
 
 /** Evaluates a permission and returns the deciding ACL, whether or not ACLs are enforced. */

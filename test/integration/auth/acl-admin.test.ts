@@ -92,6 +92,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(read).toMatchObject(isSecured ? { code: 'TOPIC_AUTHORIZATION_FAILED' } : [])
     expect(await rules.check('eve', 'read', { topic: 'sales' }, { host: '127.0.1.1' })).toMatchObject({ allowed: true })
     await expect(rules.check('eve', 'read', { topic: 'sales' }, { host: 'localhost' })).rejects.toThrow('IP address')
+    await expect(rules.remove([{ user: 'eve', host: '::ffff:127.0.0.0/104' }])).rejects.toThrow('stored with the host 127.0.0.0/8')
     await rules.remove([{ user: 'eve' }])
   })
 
