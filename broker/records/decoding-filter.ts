@@ -20,7 +20,7 @@ const REMEDIES: Partial<Record<ErrorCode, string>> = {
   REGISTRY_UNAVAILABLE: 'restore access to the registry',
   SUBJECT_AUTHORIZATION_FAILED: 'grant that permission',
   INVALID_SCHEMA: BYPASS,
-  SERIALIZATION_FAILED: BYPASS,
+  SERIALIZATION_FAILED: `${BYPASS}; a read over HTTP also accepts skipMalformed=true`,
   LIMIT_EXCEEDED: BYPASS,
 }
 

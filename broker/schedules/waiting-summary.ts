@@ -36,9 +36,10 @@ export function summarizeWaiting(value: Buffer): WaitingSummary {
     if (outer.number === TOPIC_ID) topicId = value.toString('latin1', outer.start, outer.position)
     else if (outer.number === DELAY_START) delayStartMs = outer.varint
     else if (outer.number === RECORD)
-      for (const inner = new Fields(value, outer.start, outer.position); (key === null || headers !== undefined) && inner.next();) {
+      for (const inner = new Fields(value, outer.start, outer.position); inner.next();) {
         if (inner.number === RECORD_KEY) key ??= value.subarray(inner.start, inner.position)
         else if (inner.number === RECORD_HEADER) headers?.push(headerAt(value, inner))
+        if (key !== null && headers === undefined) break
       }
   }
   if (!Number.isSafeInteger(delayStartMs ?? 0)) throw malformedField(DELAY_START)

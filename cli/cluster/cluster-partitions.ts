@@ -152,7 +152,8 @@ function raise(topics: readonly string[], keep: boolean, options: GlobalOptions)
       options.output,
     )
     if (names.length === 0) note('nothing to do: no such topic has too few replicas')
-    else if (!keep) note('the topics are copied once three machines have space for them; `tidemark cluster reassign` shows the progress')
+    else if (keep) note('these topics keep their replication factor')
+    else note('the topics are copied once three machines have space for them; `tidemark cluster reassign` shows the progress')
   })
 }
 

@@ -183,7 +183,5 @@ it('decompresses a Snappy block that is larger than the input area', () => {
 it('decompresses on a machine that cannot provide the WebAssembly memory', () => {
   const module = new URL('../../protocol/compression/decompress-borrowed.ts', import.meta.url)
   const script = `import('${module.href}').then((m) => process.stdout.write(m.decompressBorrowed('snappy', Buffer.from('0308616263', 'hex'), 9)))`
-  expect(
-    execFileSync(process.execPath, ['--wasm-max-mem-pages=128', '-e', script], { encoding: 'utf8' }),
-  ).toBe('abc')
+  expect(execFileSync(process.execPath, ['--wasm-max-mem-pages=128', '-e', script], { encoding: 'utf8' })).toBe('abc')
 })
