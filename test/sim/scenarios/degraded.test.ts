@@ -287,7 +287,7 @@ describe('metadata that cannot be confirmed within a second', () => {
 
 it('a split vote after the active controller freezes does not cost another election timeout', async () => {
   const lines: string[] = []
-  const { failure } = await runLastingFault({ seed: 752124265, print: (line) => void lines.push(line) })
+  const { failure } = await runLastingFault({ seed: 752125357, print: (line) => void lines.push(line) })
   expect(failure).toBeUndefined()
   // The frozen controller has epoch 2, so the election for epoch 3 had no winner.
   expect(lines.join('\n')).toContain('controller.activated epoch=4 formerId=1')
