@@ -33,7 +33,7 @@ it("earlier versions start with Kafka's topic settings, and refuse to start with
     const old = await restart(sources)
     const approximated = await configsOf(old)
     expect(Object.keys(approximated)).toEqual(Object.keys(given))
-    expect(approximated['forever']).toEqual({ 'retention.ms': 'unlimited', 'segment.ms': '1000' })
+    expect(approximated['forever']).toEqual({ partitioner: 'murmur2', 'retention.ms': 'unlimited', 'segment.ms': '1000' })
     expect(await valuesIn(old, 'forever')).toEqual(['kept'])
   }
 
