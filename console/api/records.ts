@@ -161,7 +161,8 @@ export interface NewRecord {
 }
 
 export async function writeRecords(topic: string, records: readonly NewRecord[]): Promise<void> {
-  await httpRequest(recordsOf(topic), {
+  // The preview has encoded the records, and the user has confirmed any that it could not.
+  await httpRequest(`${recordsOf(topic)}?encode=false`, {
     method: 'POST',
     headers: { 'content-type': 'application/json' },
     body: JSON.stringify({ records }),
