@@ -28,7 +28,7 @@ it('finds the new coordinator, while other clients see only live brokers', async
   )
   consumers.push(...members)
   for (const member of members) expect(await member.findGroupCoordinator()).toBe(lost.nodeId)
-  await tm.admin.groups.resetOffsets(groupId, 'latest', { topics: [{ topic: 'orders', partitions: [] }] })
+  await tm.admin.groups.resetOffsets(groupId, 'latest', { topics: [{ topic: 'orders' }] })
 
   await lost.stop()
   const brokerCount = async (topics: string[]) => (await admin.metadata({ topics, forceUpdate: true })).brokers.size
