@@ -4,9 +4,6 @@ import { TidemarkError } from '../protocol/errors.ts'
 import { brand } from '../runtime/identity.ts'
 import { describeType } from './arguments.ts'
 
-/** `JSON.rawJSON` exists in every supported Node, but not yet in TypeScript's library types. */
-const rawJson = (text: string): unknown => (JSON as unknown as { rawJSON(text: string): unknown }).rawJSON(text)
-
 /** A JSON number that is kept as text, such as `19.90` or `0.1234567890123456789`. `JSON.stringify` writes it unquoted. */
 export class JsonNumber {
   readonly text: string
@@ -25,7 +22,7 @@ export class JsonNumber {
 
   /** Makes `JSON.stringify` write the digits as a number. */
   toJSON(): unknown {
-    return rawJson(this.text)
+    return JSON.rawJSON(this.text)
   }
 }
 brand(JsonNumber, 'JsonNumber')
@@ -46,7 +43,7 @@ export function stringifyLossless(root: unknown, check?: (value: unknown, name: 
   return JSON.stringify(root, function (this: Readonly<Record<string, unknown>>, name, value: unknown) {
     const original = this[name]
     check?.(value, name)
-    return Object.is(value, -0) ? rawJson('-0') : checked(typeof original === 'bigint' ? original : value, original, name)
+    return Object.is(value, -0) ? JSON.rawJSON('-0') : checked(typeof original === 'bigint' ? original : value, original, name)
   })
 }
 
@@ -59,7 +56,7 @@ export function stringifyChecked(root: unknown): string | undefined {
 
 /** `value` is `original` after its `toJSON`. */
 function checked(value: unknown, original: unknown, name: string): unknown {
-  if (typeof value === 'bigint') return rawJson(String(value))
+  if (typeof value === 'bigint') return JSON.rawJSON(String(value))
   if (typeof value === 'number' && !Number.isFinite(value)) throw unrepresentable(String(value), name)
   if (value === null && isDate(original) && Number.isNaN(original.getTime())) throw unrepresentable('an invalid Date', name)
   if (typeof value === 'object' && value !== null && isUnrepresentable(value)) throw unrepresentable(describeType(value), name)

@@ -3,8 +3,6 @@
  *
  * Control characters in untrusted text are escaped to prevent terminal escape injection.
  */
-import { JsonNumber } from '../../client/lossless-json.ts'
-import { parseJson } from '../../client/plain-json.ts'
 import { printable } from '../../protocol/printable.ts'
 
 export type OutputFormat = 'table' | 'json' | 'jsonl' | 'yaml'
@@ -82,11 +80,11 @@ export function jsonText(value: unknown, indent?: number): string {
 }
 
 function jsonValue(_key: string, value: unknown): unknown {
-  return typeof value === 'bigint' ? new JsonNumber(String(value)).toJSON() : value
+  return typeof value === 'bigint' ? JSON.rawJSON(String(value)) : value
 }
 
 async function yamlOf(value: unknown): Promise<string> {
-  const { stringify } = await import('yaml')
+  const [{ stringify }, { parseJson }] = await Promise.all([import('yaml'), import('../../client/plain-json.ts')])
   const plain = parseJson(JSON.stringify(value, jsonValue))
   const text = stringify(plain)
   // If any character needs escaping, put all strings in double quotes, because YAML allows escapes only there.

@@ -43,7 +43,7 @@ export function copyAsJson(root: unknown): Uint8Array {
     // A clone of such an object, as of `Headers`, may be empty. Cloning a symbol fails.
     if (types.isPromise(value) || (tag !== '[object Object]' && !Array.isArray(value) && Object.keys(value).length === 0))
       return Symbol(tag)
-    if ((JSON as unknown as { isRawJSON(value: object): boolean }).isRawJSON(value)) {
+    if (JSON.isRawJSON(value)) {
       numbers.push({ text: JSON.stringify(value) })
       return numbers.at(-1)
     }
