@@ -51,7 +51,7 @@ const batches: fc.Arbitrary<Buffer> = fc
 
 export async function seeds(seed: number): Promise<Buffer[]> {
   for (const name of COMPRESSIONS) await loadCodec(name)
-  return fc.sample(batches, { seed, numRuns: 200 })
+  return fc.sample(batches, { seed, numRuns: 200, noGlobalPlugins: true })
 }
 
 /** Repairs the length, magic byte and checksum of a batch. */
@@ -162,7 +162,9 @@ export const compressionTargets: readonly Target[] = COMPRESSIONS.filter((name) 
       loaded = await codec
     },
     async seeds(seed) {
-      const plain = (await fc.sample(fc.uint8Array({ maxLength: 300 }), { seed, numRuns: 40 })).map((array) => Buffer.from(array))
+      const plain = (await fc.sample(fc.uint8Array({ maxLength: 300 }), { seed, numRuns: 40, noGlobalPlugins: true })).map((array) =>
+        Buffer.from(array),
+      )
       const runs = [Buffer.alloc(5000, 'a'), Buffer.alloc(70_000), Buffer.from('abcabcabcabc'.repeat(50))]
       const { compress } = await codec
       return [...plain, ...runs].map((one) => Buffer.from(compress(one)))

@@ -15,7 +15,7 @@ const LENGTH_BYTES = 4
 function seeds(seed: number): Promise<Buffer[]> {
   const requests = APIS.flatMap(({ schema, versions: [first, last] }) =>
     Array.from({ length: last - first + 1 }, async (_, at) => {
-      const [message] = await fc.sample(anyMessage(schema.request, first + at), { seed, numRuns: 1 })
+      const [message] = await fc.sample(anyMessage(schema.request, first + at), { seed, numRuns: 1, noGlobalPlugins: true })
       return requestFrame(schema, first + at, at, message as Draft<Fields>).subarray(LENGTH_BYTES)
     }),
   )

@@ -99,7 +99,7 @@ function responseFrame(key: number, version: number, response: object): Buffer {
 async function responseSeeds(seed: number): Promise<Buffer[]> {
   const seeds: Buffer[] = []
   for (const [index, [key, version]] of CALLS.entries())
-    for (const response of await fc.sample(anyMessage(schemaOf(key).response, version), { seed, numRuns: 8 }))
+    for (const response of await fc.sample(anyMessage(schemaOf(key).response, version), { seed, numRuns: 8, noGlobalPlugins: true }))
       seeds.push(Buffer.concat([Buffer.of(index), responseFrame(key, version, { ...(response as object), errorCode: 0 })]))
   return seeds
 }

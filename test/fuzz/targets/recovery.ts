@@ -135,7 +135,9 @@ export const recoveryTargets: readonly Target[] = [
     open: () => killed.open(),
     seeds: async (seed) => [
       ...(await killed.seeds()),
-      ...(await fc.sample(fc.uint8Array({ maxLength: 64 }), { seed, numRuns: 10 })).map((array) => Buffer.from(array)),
+      ...(await fc.sample(fc.uint8Array({ maxLength: 64 }), { seed, numRuns: 10, noGlobalPlugins: true })).map((array) =>
+        Buffer.from(array),
+      ),
     ],
     repair: (input) => killed.repair(input),
     fresh: (chance) => killed.fresh(chance),

@@ -95,7 +95,10 @@ describe('Avro payloads', () => {
     const schema = array(record('R', field('s', ['null', 'string']), field('m', map('double')), field('n', 'long')))
     const items = fc.record({ s: fc.option(fc.string({ unit: 'binary' })), m: fc.dictionary(fc.string(), fc.double()), n: fc.integer() })
     for (const length of [63, 64, 100_000]) {
-      const value = [{ s: 'a'.repeat(length), m: {}, n: 0 }, ...(await fc.sample(items, { seed: length, numRuns: 50 }))]
+      const value = [
+        { s: 'a'.repeat(length), m: {}, n: 0 },
+        ...(await fc.sample(items, { seed: length, numRuns: 50, noGlobalPlugins: true })),
+      ]
       expect(encode(schema, value).equals(avsc.Type.forSchema(schema as avsc.Schema).toBuffer(value))).toBe(true)
       expect(read(schema, schema, value)).toEqual(value)
     }

@@ -56,10 +56,10 @@ function without(schema: object, choice: number): string {
 
 describe('JSON Schema compatibility', () => {
   it('never accepts a reader that refuses a document of the writer', async () => {
-    const samples = await fc.sample(documents(2), { seed: SEED, numRuns: 600 })
+    const samples = await fc.sample(documents(2), { seed: SEED, numRuns: 600, noGlobalPlugins: true })
     const families = fc.tuple(schemas(2), schemas(1), fc.array(fc.nat(), { minLength: 4, maxLength: 4 }))
     let widenings = 0
-    for (const [base, extra, choices] of await fc.sample(families, { seed: SEED, numRuns: FAMILIES })) {
+    for (const [base, extra, choices] of await fc.sample(families, { seed: SEED, numRuns: FAMILIES, noGlobalPlugins: true })) {
       const relatives = [base, extra, { ...base, ...extra }, ...choices.map((choice): object => JSON.parse(without(base, choice)))]
       const versions = relatives.map((schema) => {
         const { root } = new SchemaGraph(bundleOf(source({ $schema: DRAFT_2020, ...schema })))

@@ -112,7 +112,7 @@ describe('Protobuf conversion', () => {
   it('agrees with buf on the constructs of the language', () => expectAgreementWithBuf(FILES))
 
   it('agrees with buf on random schemas', async () => {
-    const bodies = await fc.sample(messageBodies(2), { seed: 1, numRuns: 60 })
+    const bodies = await fc.sample(messageBodies(2), { seed: 1, numRuns: 60, noGlobalPlugins: true })
     expectAgreementWithBuf(
       Object.fromEntries(bodies.map((body, at) => [`${at}.proto`, `${PROTO3} package p${at}; message Root { ${body} }`])),
     )

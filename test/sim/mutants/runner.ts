@@ -3,6 +3,8 @@
  * as detection. A crash or a timeout does not.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
+import { mkdtempDisposable, readFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
 export interface Outcome {
@@ -31,7 +33,12 @@ const PASSED: Outcome = { kind: 'passed', where: '', what: '' }
 export async function runTests(tests: readonly string[], mutant: string | undefined): Promise<Outcome> {
   const vitest = join(root, 'node_modules/vitest/vitest.mjs')
   const projects = ['*unit', 'searches', 'simulated', 'smoke', 'integration', 'extended'].map((name) => `--project=${name}`)
-  return outcomeOfTests(await run([vitest, 'run', ...projects, '--reporter=json', '--bail=1', ...tests], mutant))
+  await using directory = await mkdtempDisposable(join(tmpdir(), 'tidemark-mutant-'))
+  const file = join(directory.path, 'report.json')
+  const result = await run([vitest, 'run', ...projects, '--reporter=json', `--outputFile=${file}`, '--bail=1', ...tests], mutant)
+  // A run that has crashed leaves no report.
+  const report = await readFile(file, 'utf8').catch(() => '')
+  return outcomeOfTests({ ...result, stdout: `${result.stdout}\n${report}` })
 }
 
 export async function runSeedsWithMutant(mutant: string, seeds: string): Promise<Outcome> {
