@@ -101,7 +101,7 @@ class HttpWriter {
     const page = await this.#requests.json<{ readonly next: string }>(`${PATH}?from=latest`)
     if (page.type !== 'ok') return
     const cursor = new URLSearchParams(page.body.next.split('?')[1]).get('from') ?? ''
-    const [partition, offset] = pick(this.#requests.chance, cursor.split(',')).split(':')
+    const [partition, offset] = pick(this.#requests.chance, cursor.replace(/@.*/, '').split(',')).split(':')
     await this.#writeBatch(request, [Number(partition), Number(offset)])
   }
 
