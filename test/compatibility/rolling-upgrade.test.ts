@@ -7,6 +7,7 @@ import { expect, it } from 'vitest'
 import { type AuthOptions, connect, type Tidemark } from '../../client/index.ts'
 import { FEATURE_LEVEL } from '../../controller/metadata/feature-levels.ts'
 import { ClusterProcess } from '../support/cluster-process.ts'
+import type { NodeProcess } from '../support/node-process.ts'
 import { ROOT, usePlace, valuesIn } from '../faults/support.ts'
 import { authority, certificate } from '../integration/tls-support.ts'
 import { ADMIN, APP, writeSecrets } from './features.ts'
@@ -232,6 +233,18 @@ async function expectUserManagement(upgrade: Upgrade, user: string): Promise<voi
   await expect.poll(() => statusesFor(upgrade.cluster, token)).toEqual([401, 401, 401])
 }
 
+/** An old node would ignore a deny for a network, so an upgraded one must refuse it. */
+async function expectNetworkAclRefused({ address }: NodeProcess): Promise<void> {
+  const deny = { principal: 'User:app', host: '10.0.0.0/8', operation: 'read', resourceType: 'topic', resourceName: TOPIC, denied: true }
+  const authorization = `Basic ${Buffer.from(`${ADMIN.user}:${ADMIN.password}`).toString('base64')}`
+  const request = {
+    method: 'POST',
+    headers: { authorization, 'content-type': 'application/json' },
+    body: JSON.stringify({ rules: [deny] }),
+  }
+  expect(await (await fetch(`https://${address}/tidemark.v1.Access/AddRules`, request)).text()).toContain('until every node is upgraded')
+}
+
 /** The log has every acknowledged record and no duplicates, and every reader has received the whole log. */
 async function expectNothingLost(upgrade: Upgrade): Promise<void> {
   const { load, root } = upgrade
@@ -275,6 +288,7 @@ it.for(RELEASES)('upgrades three secured nodes from $version under load and lose
       await expect.poll(() => outOfSync(root)).toEqual([])
       await root.admin.cluster.electLeaders('all')
       await expectUserManagement(upgrade, `user-${index}`)
+      if (index < order.length - 1) await expectNetworkAclRefused(node)
       await expectProgress(upgrade, `${index + 1} upgraded nodes`)
     }
     await expectNothingLost(upgrade)
