@@ -32,6 +32,9 @@ export const jsonCodec: Case = {
       return [
         compare(`encode JSON, ${name}`, calls, (codec, call) => codec.encode(built[call % built.length])),
         compare(`decode JSON, ${name}`, calls, (codec, call) => codec.decode(encoded[call % encoded.length] as Buffer)),
+        compare(`encode and decode JSON, ${name}`, calls, (codec, call) =>
+          codec.decode(codec.encode(built[call % built.length]) as Buffer),
+        ),
       ]
     })
   },
