@@ -10,9 +10,10 @@ const require = module.createRequire(import.meta.url)
 const { existsSync } = require('node:fs')
 const source = new URL('./main.ts', import.meta.url)
 const isClone = existsSync(source)
-if (Number.parseInt(process.versions.node, 10) < 26) {
+const [major = 0, minor = 0] = process.versions.node.split('.').map(Number)
+if (major < 26 || (major === 26 && minor < 15)) {
   const advice = isClone ? 'Run ./tidemark, which uses its own Node' : 'Install a newer Node'
-  console.error(`error: tidemark needs Node 26 or newer, this is ${process.versions.node}. ${advice}.`)
+  console.error(`error: tidemark needs Node 26.15 or newer, this is ${process.versions.node}. ${advice}.`)
   process.exit(1)
 }
 module.enableCompileCache()

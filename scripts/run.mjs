@@ -201,16 +201,17 @@ async function suitableNode() {
   await npm(
     args,
     `fetching Node ${version}`,
-    `needs Node 26 or newer, this is ${process.versions.node}, and it cannot fetch one`,
+    `needs Node 26.15 or newer, this is ${process.versions.node}, and it cannot fetch one`,
     () => undefined,
   )
   const fetched = join(prefix, 'node_modules', name, nodeInPackage)
   if (isNewEnough(fetched)) return fetched
-  throw new Failure(`needs Node 26 or newer, and the one it fetched does not run on this system; install one, then try again`)
+  throw new Failure(`needs Node 26.15 or newer, and the one it fetched does not run on this system; install one, then try again`)
 }
 
 function isNewEnough(node) {
-  return Number.parseInt(spawnSync(node, ['-p', 'process.versions.node'], { encoding: 'utf8' }).stdout, 10) >= 26
+  const [major, minor] = (spawnSync(node, ['-p', 'process.versions.node'], { encoding: 'utf8' }).stdout ?? '').split('.').map(Number)
+  return major > 26 || (major === 26 && minor >= 15)
 }
 
 /** Resolves a project file by its path, or a tool in node_modules/.bin to its JavaScript entry point. */

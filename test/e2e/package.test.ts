@@ -32,7 +32,7 @@ import { describeToolchains } from './toolchains.ts'
  */
 const PACKED_MAX_BYTES = 2_900_000
 
-const TOO_OLD = 'tidemark needs Node 26 or newer'
+const TOO_OLD = 'tidemark needs Node 26.15 or newer'
 
 describe('the packed package', () => {
   let directory: Awaited<ReturnType<typeof temporaryDirectory>>
@@ -176,7 +176,7 @@ describe('the packed package', () => {
   })
 
   it('reports an unsupported Node version in one sentence, from the command, the library and a bundle of it', async () => {
-    expect(JSON.parse(await readFile(join(installed, 'package.json'), 'utf8')).engines.node).toBe('>=26')
+    expect(JSON.parse(await readFile(join(installed, 'package.json'), 'utf8')).engines.node).toBe('>=26.15')
     await using download = await temporaryDirectory()
     const old = await fetchNode(UNSUPPORTED_NODE, download.path)
     const onOld = (...args: readonly string[]) => run(old, args, { cwd: directory.path })

@@ -8,7 +8,7 @@ import { fileURLToPath } from 'node:url'
 export const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))))
 
 /** The minimum Node.js version in the `engines` field of package.json. */
-export const OLDEST_NODE = '26.0.0'
+export const OLDEST_NODE = '26.15.0'
 
 /** A release that cannot run the package. The scripts of a clone start on it, and download a newer one. */
 export const UNSUPPORTED_NODE = '20.20.2'
