@@ -154,7 +154,7 @@ export class ClusterAdmin {
   async raiseReplicas(options: ClusterCall & { readonly topics?: readonly string[]; readonly keep?: boolean } = {}): Promise<string[]> {
     checkKnown(options, { topics: true, keep: true, signal: true }, 'cluster.raiseReplicas')
     const { topics, keep = false } = options
-    if (topics?.length === 0) throw new TidemarkError('USAGE', 'cluster.raiseReplicas got an empty list of topics; omit it to select all')
+    checkSelection(topics, 'topics')
     const { chosen } = await sendChange(
       this.#client,
       'reassign',

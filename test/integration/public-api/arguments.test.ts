@@ -176,6 +176,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       () => admin.groups.resetOffsets(group, 'latest', { topics: [{ topic: name, partition: 1 } as never] }),
       () => admin.groups.deleteOffsets(group, noPartitions),
       () => admin.cluster.electLeaders([], { unclean: true }),
+      () => admin.cluster.raiseReplicas({ topics: [] }),
       () => admin.cluster.electLeaders(noPartitions, { unclean: true }),
       () => admin.cluster.reassign(name, 0, []),
     ]
