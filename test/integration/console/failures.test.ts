@@ -126,7 +126,7 @@ it('reports the outcome of a failed write as unknown unless the node has rejecte
   await page.getByRole('button', { name: 'Write message' }).click()
   expect(await errorOf('x'.repeat(4000), 'RECORD_TOO_LARGE')).not.toContain('unknown')
 
-  const isWrite = ({ pathname, search }: URL): boolean => pathname === '/topics/orders/records' && search === ''
+  const isWrite = ({ pathname, search }: URL): boolean => pathname === '/topics/orders/records' && search === '?encode=false'
   await page.route(isWrite, (route) => route.fetch().then(() => route.abort()), { times: 1 })
   expect(await errorOf('response lost', 'UNAVAILABLE')).toContain('The outcome is unknown')
   await expect.poll(() => valuesOn(page)).toEqual(['response lost'])
