@@ -90,6 +90,8 @@ export interface SourceSettings extends Result {
 export interface FetchLimits {
   readonly maxBytes: number
   readonly maxWaitMs: number
+  /** Reads only up to the last stable offset, and lists the aborted transactions. */
+  readonly isReadCommitted?: boolean
 }
 
 export interface FetchedPartition extends Result {
@@ -97,6 +99,8 @@ export interface FetchedPartition extends Result {
   readonly endOffset: number
   /** The last batch can be incomplete. */
   readonly records: Buffer
+  /** Set with `isReadCommitted`. The producer ids are those of the source. */
+  readonly aborted?: readonly { readonly producerId: number; readonly firstOffset: number }[]
 }
 
 export interface SourceFetch {
