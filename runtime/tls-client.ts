@@ -12,6 +12,14 @@ export interface TlsIdentity {
   readonly serverName?: string | undefined
 }
 
+/** Verification as Kafka's clients do it, for the source of a mirror. */
+export interface TlsVerification {
+  /** Trusts every certificate in `ca`, not only self-signed ones. */
+  readonly allowPartialTrustChain?: boolean
+  /** Accepts a trusted certificate whatever its name is. */
+  readonly acceptsAnyName?: boolean
+}
+
 class HandshakeInterrupted extends Error {}
 
 /** Whether `TlsClient.secure` failed without a verdict on the peer, because the connection was closed, for example after a timeout. */
@@ -22,11 +30,16 @@ export function isInterrupted(error: unknown): boolean {
 export class TlsClient {
   readonly context: tls.SecureContext
   readonly #serverName: string | undefined
+  readonly #acceptsAnyName: boolean
 
   /** Throws Node's error if the options are invalid, for example if the key does not match the certificate. */
-  constructor({ ca, cert, key, serverName }: TlsIdentity) {
-    this.context = tls.createSecureContext({ ca, cert, key, minVersion: 'TLSv1.2' })
+  constructor(
+    { ca, cert, key, serverName }: TlsIdentity,
+    { allowPartialTrustChain = false, acceptsAnyName = false }: TlsVerification = {},
+  ) {
+    this.context = tls.createSecureContext({ ca, cert, key, allowPartialTrustChain, minVersion: 'TLSv1.2' })
     this.#serverName = serverName
+    this.#acceptsAnyName = acceptsAnyName
   }
 
   /** Opens a new TLS connection. */
@@ -47,7 +60,8 @@ export class TlsClient {
   #optionsFor(host: string): tls.ConnectionOptions {
     // An IP address is not a valid SNI name, but the certificate is still verified against it.
     const servername = this.#serverName ?? (net.isIP(host) === 0 ? host : undefined)
-    return { host, secureContext: this.context, ...(servername !== undefined && { servername }) }
+    const nameCheck = this.#acceptsAnyName && { checkServerIdentity: () => undefined }
+    return { host, secureContext: this.context, ...(servername !== undefined && { servername }), ...nameCheck }
   }
 }
 

@@ -27,8 +27,12 @@ function reasonOf(error: NodeJS.ErrnoException): string {
 }
 
 function tlsClientOf({ ca, cert, key, serverName }: MirrorSource): TlsClient {
+  const acceptsAnyName = serverName === '*'
   try {
-    return new TlsClient({ ca: ca || undefined, cert: cert || undefined, key: key || undefined, serverName: serverName || undefined })
+    return new TlsClient(
+      { ca: ca || undefined, cert: cert || undefined, key: key || undefined, serverName: (!acceptsAnyName && serverName) || undefined },
+      { allowPartialTrustChain: ca !== '', acceptsAnyName },
+    )
   } catch (error) {
     throw new TidemarkError('INVALID_CONFIG', `the client certificate or key for the source is invalid: ${thrownMessage(error)}`)
   }
