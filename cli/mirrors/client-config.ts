@@ -1,16 +1,27 @@
 /** Converts the settings of a Kafka client to the source of a mirror. */
 import type { KeyObject } from 'node:crypto'
-import { existsSync, readFileSync } from 'node:fs'
-import { dirname, resolve } from 'node:path'
+import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
 import type { MirrorSource } from '../../client/index.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
 import { asUsage, quoted } from '../terminal/arguments.ts'
 import { note } from '../terminal/output.ts'
 import { parseJaasOptions, parseProperties } from './java-properties.ts'
-import { type KeyStore, parseKeyStore, UnsupportedEncryptionError } from './key-stores.ts'
+import { type KeyStore, parseKeyStore, parsePem, UnsupportedEncryptionError } from './key-stores.ts'
 
 type SourceTls = Exclude<MirrorSource['tls'], boolean | undefined>
 
 export const MECHANISMS = ['PLAIN', 'SCRAM-SHA-256', 'SCRAM-SHA-512'] as const
+
+const TRUST_SETTINGS = ['ssl.truststore.location', 'ssl.truststore.certificates', 'ssl.ca.location', 'ssl.ca.pem']
+const IDENTITY_SETTINGS = [
+  'ssl.keystore.certificate.chain',
+  'ssl.keystore.key',
+  'ssl.certificate.location',
+  'ssl.key.location',
+  'ssl.certificate.pem',
+  'ssl.key.pem',
+]
 
 interface ClientConfig {
   readonly brokers?: string | undefined
@@ -24,26 +35,32 @@ interface ClientConfig {
 type Lookup = (...names: string[]) => string | undefined
 
 /** Accepts the names of the Java client and of librdkafka, and ignores unrelated settings. Throws `USAGE`. */
-export function readClientConfig(path: string): ClientConfig {
-  return asUsage(() => configOf(parseProperties(readFileSync(path)), dirname(path)), `--client-config ${path}: `)
+export async function readClientConfig(path: string): Promise<ClientConfig> {
+  try {
+    return await configOf(parseProperties(readFileSync(path)), dirname(path))
+  } catch (cause) {
+    throw new TidemarkError('USAGE', `--client-config ${path}: ${(cause as Error).message}`, { cause })
+  }
 }
 
-function configOf(properties: ReadonlyMap<string, string>, directory: string): ClientConfig {
+async function configOf(properties: ReadonlyMap<string, string>, directory: string): Promise<ClientConfig> {
   const get: Lookup = (...names) => {
     const name = names.find((one) => properties.get(one))
     const value = name && properties.get(name)
     if (/\$\{\w+:.*\}/.test(value ?? '')) throw new Error(`${name} uses a config provider, which is not supported: write the value itself`)
     return value
   }
-  const [brokers, given] = [get('bootstrap.servers'), get('security.protocol')?.toUpperCase()]
+  const [brokers, given] = [get('bootstrap.servers', 'metadata.broker.list'), get('security.protocol')?.toUpperCase()]
   const mayOmit = brokers !== undefined && !properties.keys().some((name) => /\b(ssl|sasl)\./.test(name))
   const protocol = given ?? (mayOmit ? 'PLAINTEXT' : '')
   if (!/^(SASL_)?(PLAINTEXT|SSL)$/.test(protocol))
     throw new Error('security.protocol must be PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL, without quotes')
-  const hasTls = protocol.endsWith('SSL')
-  if (hasTls && /^(none)?$/.test(properties.get('ssl.endpoint.identification.algorithm') ?? 'https'))
-    note("warning: a mirror always verifies host names; if the brokers' certificates have another name, pass --source-tls-server-name")
-  return { brokers, tls: hasTls ? tlsOf(get, directory) : undefined, sasl: protocol.startsWith('SASL') ? saslOf(get) : undefined }
+  const sasl = protocol.startsWith('SASL') ? saslOf(get) : undefined
+  if (!protocol.endsWith('SSL')) return { brokers, sasl }
+  const tls = await tlsOf(get, directory)
+  if (!/^(none)?$/i.test(properties.get('ssl.endpoint.identification.algorithm') ?? 'https')) return { brokers, sasl, tls }
+  note("warning: ssl.endpoint.identification.algorithm turns off the verification of the brokers' host names")
+  return { brokers, sasl, tls: { ...tls, serverName: '*' } }
 }
 
 function saslOf(get: Lookup): ClientConfig['sasl'] {
@@ -55,43 +72,54 @@ function saslOf(get: Lookup): ClientConfig['sasl'] {
   return { mechanism, user: options.get('username'), password: options.get('password') }
 }
 
-function tlsOf(get: Lookup, directory: string): SourceTls {
-  const storesOf = (password: string | undefined, ...names: string[]): KeyStore[] =>
-    names.flatMap((name) => {
-      const value = get(name)
-      if (value === undefined) return []
-      // Java resolves a path from the working directory. A copied file usually has its stores beside it.
-      if (name.endsWith('.location')) return readKeyStore(name, existsSync(value) ? value : resolve(directory, value), password)
-      return asUsage(() => parseKeyStore(Buffer.from(value), ''), `${name} is not valid PEM: `)
-    })
+async function tlsOf(get: Lookup, directory: string): Promise<SourceTls> {
+  const storeOf = async (name: string, password?: string): Promise<KeyStore[]> => {
+    const value = get(name)
+    // With `probe`, librdkafka looks for the system's CAs.
+    if (value === undefined || (name === 'ssl.ca.location' && value === 'probe')) return []
+    // Java resolves a path from the working directory. A copied file usually has its stores beside it.
+    if (name.endsWith('.location')) return [await readKeyStore(name, existsSync(value) ? value : resolve(directory, value), password)]
+    return [asUsage(() => parsePem(value), `${name} is not valid PEM: `)]
+  }
+  const storesOf = async (names: string[], password?: string) => (await Promise.all(names.map((name) => storeOf(name, password)))).flat()
   const password = get('ssl.keystore.password')
-  const trusted = storesOf(get('ssl.truststore.password'), 'ssl.truststore.location', 'ssl.truststore.certificates', 'ssl.ca.location')
-  const own = [
-    ...storesOf(password, 'ssl.keystore.location', 'ssl.keystore.certificate.chain', 'ssl.keystore.key'),
-    ...storesOf(password, 'ssl.certificate.location', 'ssl.key.location'),
-  ]
-  return { ...trustOf(trusted), ...identityOf(own, get('ssl.key.password') ?? password) }
+  const trusted = await storesOf(TRUST_SETTINGS, get('ssl.truststore.password'))
+  const own = [...(await storeOf('ssl.keystore.location', password)), ...(await storesOf(IDENTITY_SETTINGS, password))]
+  // Java presents no certificate if its key store has no key, as when one file is given for both stores.
+  const isAnonymous = own.every(({ keys }) => keys.length === 0) && IDENTITY_SETTINGS.every((name) => get(name) === undefined)
+  return { ...trustOf(trusted), ...identityOf(isAnonymous ? [] : own, get('ssl.key.password') ?? password) }
 }
 
-/** `label` names the setting or option in errors. */
-export function readKeyStore(label: string, path: string, password = ''): KeyStore {
-  const bytes = asUsage(() => readFileSync(path), `${label} cannot be read: `)
+/** Returns the text of all files. Those without PEM blocks do no harm. */
+function readFolder(path: string): string {
+  const files = readdirSync(path).map((name) => join(path, name))
+  return files.flatMap((file) => (statSync(file, { throwIfNoEntry: false })?.isFile() ? readFileSync(file, 'latin1') : [])).join('\n')
+}
+
+/** Reads a file, or a folder of PEM files. `label` names the setting or option in errors. Throws `USAGE`. */
+export async function readKeyStore(label: string, path: string, password = ''): Promise<KeyStore> {
+  const content = asUsage(
+    () => (statSync(path).isDirectory() ? parsePem(readFolder(path)) : readFileSync(path)),
+    `${label} cannot be read: `,
+  )
+  if (!Buffer.isBuffer(content)) return content
   try {
-    return parseKeyStore(bytes, password)
+    return await parseKeyStore(content, password)
   } catch (cause) {
     const command = `keytool -importkeystore -srckeystore ${quoted(path)} -destkeystore converted.jks -deststoretype JKS`
     const problem =
       cause instanceof UnsupportedEncryptionError
         ? `has an unsupported encryption; convert it with \`${command}\``
         : `cannot be opened: its password is ${password === '' ? 'missing' : 'wrong'}, or it is not a PEM, JKS or PKCS12 file`
-    throw new Error(`${label}: ${path} ${problem}`, { cause })
+    throw new TidemarkError('USAGE', `${label}: ${path} ${problem}`, { cause })
   }
 }
 
 /** An empty trust store is refused, because the nodes would trust their system CAs instead. */
 export function trustOf(stores: readonly KeyStore[]): SourceTls {
   if (stores.some(({ certificates }) => certificates.length === 0)) throw new Error('the trust store has no certificate')
-  return stores.length === 0 ? {} : { ca: stores.flatMap(({ certificates }) => certificates).join('') }
+  // A folder of CAs has each certificate under several names.
+  return stores.length === 0 ? {} : { ca: [...new Set(stores.flatMap(({ certificates }) => certificates.map(String)))].join('') }
 }
 
 /** Returns the decrypted private key and its certificate chain, leaf first. */

@@ -1,31 +1,31 @@
-/** Parses Java properties files and JAAS entries. Errors never quote the input, which contains secrets. */
+/** Parses the properties files of Kafka clients, and JAAS entries. Errors never quote the input, which contains secrets. */
 import { isUtf8 } from 'node:buffer'
+import { getProperties } from 'properties-file'
 import { decodeText, markOf } from '../../protocol/text-files.ts'
 
-const ESCAPES: Readonly<Record<string, string>> = { t: '\t', n: '\n', r: '\r', f: '\f' }
+/** The settings that only librdkafka has, and those that only the Java client has. */
+const LIBRDKAFKA_SETTING =
+  /^[ \t]*(sasl\.(username|password|mechanisms)|ssl\.(ca|certificate|key)\.(location|pem)|metadata\.broker\.list)\b/m
+const JAVA_SETTING = /^[ \t]*(sasl\.jaas\.config|ssl\.truststore\.)/m
 
-/** A comment, which cannot be continued, or an entry with its continuation lines. */
-const LOGICAL_LINE = /[#!][^\n]*|(?=\S)((?:\\[^]|[^\\\n])+)/g
+/** The lines in which a backslash is an ordinary character for librdkafka. Those of the first kind mean nothing to the Java client. */
+const LIBRDKAFKA_LINE = /^[ \t]*(sasl\.(username|password)|ssl\.(ca|certificate|key)\.location)\b.*/gm
+const CREDENTIAL_LINE = /^[ \t]*[\w.]+\.(username|password|location)\b.*/gm
 
 /** Values are trimmed, as Kafka does. A file that is not Unicode is read as ISO 8859-1, which is Java's default. */
 export function parseProperties(bytes: Buffer): Map<string, string> {
   const isUnicode = isUtf8(bytes) || markOf(bytes) !== undefined
   const text = decodeText(isUnicode ? bytes : Buffer.from(bytes.toString('latin1')), 'the file')
-  const properties = new Map<string, string>()
-  for (const [, line] of text.matchAll(LOGICAL_LINE)) {
-    if (line === undefined) continue
-    const [, key = '', value = ''] = /^((?:\\.|[^\\\s=:])*)\s*[=:]?(.*)$/s.exec(line.replaceAll(/\\\n[ \t\f]*/g, '')) ?? []
-    properties.set(unescaped(key), unescaped(value).trim())
+  const literal = LIBRDKAFKA_SETTING.test(text) && !JAVA_SETTING.test(text) ? CREDENTIAL_LINE : LIBRDKAFKA_LINE
+  try {
+    const properties = getProperties(text.replaceAll(literal, (line) => line.replaceAll('\\', '\\\\')))
+    return new Map(Object.entries(properties).map(([name, value]) => [name, value.trim()]))
+  } catch {
+    throw new Error('a \\u escape needs four hexadecimal digits; write \\\\ for a backslash')
   }
-  return properties
 }
 
-function unescaped(text: string): string {
-  return text.replaceAll(/\\(u[\da-fA-F]{4}|.)/gs, (_, code: string) => {
-    if (code === 'u') throw new Error('a \\u escape needs four hexadecimal digits; write \\\\ for a backslash')
-    return code.length > 1 ? String.fromCharCode(Number.parseInt(code.slice(1), 16)) : (ESCAPES[code] ?? code)
-  })
-}
+const ESCAPES: Readonly<Record<string, string>> = { t: '\t', n: '\n', r: '\r', f: '\f' }
 
 /** A comment, or an option with a quoted or bare value. */
 const JAAS_OPTION = /\/\*.*?\*\/|\/\/[^\n]*|([\w.]+)\s*=\s*(?:(["'])((?:\\.|(?!\2)[^\\])*)\2|([\p{L}\d_$.-]+)(?=[\s;]|$))/gsu

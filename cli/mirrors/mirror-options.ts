@@ -30,7 +30,7 @@ export function addSettingOptions(command: Command): Command {
     .option('--source-tls-ca <file>', 'CA certificates to trust for the source (PEM)')
     .option('--source-tls-cert <file>', 'client certificate for mTLS with the source (PEM)')
     .option('--source-tls-key <file>', 'private key for --source-tls-cert (PEM)')
-    .option('--source-tls-server-name <name>', "the name in the brokers' certificates, if it is not their host name")
+    .option('--source-tls-server-name <name>', "the name in the brokers' certificates, if it is not their host name; '*' accepts any")
     .option('--source-mechanism <name>', 'the SASL mechanism: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512 (the default)')
     .option('--source-user <name>', 'the SASL user at the source')
     .option('--source-password-file <file>', "file that contains that user's password")
@@ -68,7 +68,7 @@ export async function settingsOf(flags: SettingFlags): Promise<UpdateMirrorOptio
 
 export async function sourceOf(flags: SettingFlags): Promise<MirrorSource> {
   const { identityOf, MECHANISMS, readClientConfig, readKeyStore, trustOf } = await import('./client-config.ts')
-  const file = flags.clientConfig === undefined ? {} : readClientConfig(flags.clientConfig)
+  const file = flags.clientConfig === undefined ? {} : await readClientConfig(flags.clientConfig)
   const { from = file.brokers, sourceUser: user = file.sasl?.user, sourceMechanism = file.sasl?.mechanism, sourcePasswordFile } = flags
   if (!from)
     throw new TidemarkError(
@@ -76,11 +76,13 @@ export async function sourceOf(flags: SettingFlags): Promise<MirrorSource> {
       'the source needs an address: pass --from, or --client-config with bootstrap.servers. ' +
         'An update replaces the whole connection, so it also needs all TLS and SASL options again',
     )
-  const read = (option: string, path: string | undefined) => (path === undefined ? [] : [readKeyStore(`--source-tls-${option}`, path)])
+  const read = async (option: string, path?: string) => (path === undefined ? [] : [await readKeyStore(`--source-tls-${option}`, path)])
+  const trusted = await read('ca', flags.sourceTlsCa)
+  const own = [...(await read('cert', flags.sourceTlsCert)), ...(await read('key', flags.sourceTlsKey))]
   const tls = asUsage(() => ({
     ...file.tls,
-    ...trustOf(read('ca', flags.sourceTlsCa)),
-    ...identityOf([...read('cert', flags.sourceTlsCert), ...read('key', flags.sourceTlsKey)]),
+    ...trustOf(trusted),
+    ...identityOf(own),
     ...(flags.sourceTlsServerName !== undefined && { serverName: flags.sourceTlsServerName }),
   }))
   const hasTls = flags.sourceTls === true || file.tls !== undefined || Object.keys(tls).length > 0
