@@ -71,7 +71,7 @@ export class KafkaBroker implements SourceBroker {
     const { errorCode, responses, throttleTimeMs } = await this.#connection.call(SOURCE_FETCH, [11, names.has('') ? 12 : 13], {
       ...limits,
       minBytes: 1,
-      isolationLevel: 0,
+      isolationLevel: limits.isReadCommitted ? 1 : 0,
       sessionId: 0,
       // The broker fills the response in request order, which grouping by topic would change.
       topics: partitions.map(({ topic, topicId, partition, epoch, offset }) => ({
@@ -91,6 +91,7 @@ export class KafkaBroker implements SourceBroker {
         startOffset: one.logStartOffset,
         endOffset: one.highWatermark,
         records: one.records ?? NO_RECORDS,
+        ...(one.abortedTransactions && { aborted: one.abortedTransactions }),
       })),
     )
     const bytes = results.reduce((sum, { records }) => sum + records.length, 0)
