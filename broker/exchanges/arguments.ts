@@ -1,4 +1,4 @@
-/** Validates and compares the arguments of declarations. An unknown argument is refused if it starts with `x-`, and else ignored. Pure. */
+/** Validates and compares the arguments of declarations. As in RabbitMQ, an argument without a rule is ignored. Pure. */
 import { isUtf8 } from 'node:buffer'
 import { DELAY_MAX_MS } from '../../protocol/delays.ts'
 import { integerOf, isSameField, itemsOf, scalarText } from './fields.ts'
@@ -26,6 +26,8 @@ const NAME: Rule = {
 const NAMES: Rule = { expected: 'a list of names', accepts: (field) => field.type === 'A' && field.value.every(NAME.accepts) }
 /** Tunes RabbitMQ's storage or replication, and does not affect clients. */
 const HINT: Rule = { expected: '', accepts: () => true }
+/** Changes the delivery in RabbitMQ or one of its plugins, so ignoring it would break the application silently. */
+export const UNSUPPORTED: Rule = { expected: '', accepts: () => false }
 
 export const QUEUE_RULES: Rules = new Map([
   ['x-message-ttl', integer(0, DELAY_MAX_MS)],
@@ -45,6 +47,13 @@ export const QUEUE_RULES: Rules = new Map([
   ['x-queue-master-locator', HINT],
   ['x-quorum-initial-group-size', HINT],
   ['x-ha-policy', HINT],
+  ['x-max-priority', UNSUPPORTED],
+  ['x-max-length-bytes', UNSUPPORTED],
+  ['x-consumer-timeout', UNSUPPORTED],
+  ['x-delayed-retry-type', UNSUPPORTED],
+  ['x-message-deduplication', UNSUPPORTED],
+  ['x-max-age', UNSUPPORTED],
+  ['x-stream-max-segment-size-bytes', UNSUPPORTED],
 ])
 
 export const EXCHANGE_RULES: Rules = new Map([
@@ -55,7 +64,9 @@ export const EXCHANGE_RULES: Rules = new Map([
 
 export const CONSUMER_RULES: Rules = new Map([
   ['x-priority', { expected: '0, because consumer priorities are not supported', accepts: (field) => integerOf(field) === 0 }],
-  ['x-cancel-on-ha-failover', HINT],
+  ['x-stream-offset', UNSUPPORTED],
+  ['x-stream-filter', UNSUPPORTED],
+  ['x-stream-match-unfiltered', UNSUPPORTED],
 ])
 
 export const MATCH_RULE: Rule = oneOf('all', 'any', 'all-with-x', 'any-with-x')
@@ -97,9 +108,19 @@ export function queueOptionsOf(table: FieldTable): QueueOptions {
 export function checkArguments(title: string, rules: Rules, table: FieldTable): void {
   for (const [name, field] of table) {
     const rule = rules.get(name)
-    if (rule === undefined && name.startsWith('x-')) throw invalidArgument(title, name, 'tidemark does not support it')
+    if (rule === UNSUPPORTED) throw invalidArgument(title, name, 'tidemark does not support it')
     if (rule?.accepts(field) === false) throw invalidArgument(title, name, `expected ${rule.expected}`)
   }
+}
+
+/** Omits the unknown `x-` arguments, so that a later version that supports one does not find a value that nobody has validated. */
+export function withoutUnknown(rules: Rules, table: FieldTable): FieldTable {
+  return new Map([...table].filter(([name]) => !isUnknown(rules, name)))
+}
+
+/** Refuses the arguments that `withoutUnknown` would omit. */
+export function checkKnownArguments(title: string, rules: Rules, table: FieldTable): void {
+  for (const name of table.keys()) if (isUnknown(rules, name)) throw invalidArgument(title, name, 'tidemark does not support it')
 }
 
 export function invalidArgument(title: string, name: string, problem: string): ExchangeError {
@@ -121,6 +142,10 @@ export function checkSame(title: string, name: string, received: string | boolea
     'PRECONDITION_FAILED',
     `inequivalent arg '${name}' for ${title}: received '${received}' but current is '${current}'`,
   )
+}
+
+function isUnknown(rules: Rules, name: string): boolean {
+  return name.startsWith('x-') && !rules.has(name)
 }
 
 function integer(min: number, max: number): Rule {

@@ -1,6 +1,6 @@
 /** The conversion of RabbitMQ's definitions, in particular of its policies. */
 import { expect, it } from 'vitest'
-import { EXCHANGE_RULES, QUEUE_RULES } from '../../broker/exchanges/arguments.ts'
+import { EXCHANGE_RULES, QUEUE_RULES, UNSUPPORTED } from '../../broker/exchanges/arguments.ts'
 import { convertDefinitions, SUPPORTED_ARGUMENTS } from '../../cli/amqp/convert-definitions.ts'
 import { readDefinitions } from '../../cli/amqp/definitions.ts'
 
@@ -8,7 +8,7 @@ const convert = (json: unknown) => convertDefinitions(readDefinitions(json, 'fil
 const ttl = (ms: number, fields = {}) => ({ name: `p${ms}`, pattern: '^a\\-b', definition: { 'message-ttl': ms }, ...fields })
 
 it('keeps exactly the arguments that a node accepts', () => {
-  expect(new Set(SUPPORTED_ARGUMENTS.queue)).toEqual(new Set(QUEUE_RULES.keys()))
+  expect(new Set(SUPPORTED_ARGUMENTS.queue)).toEqual(new Set(QUEUE_RULES.keys().filter((name) => QUEUE_RULES.get(name) !== UNSUPPORTED)))
   expect(new Set([...SUPPORTED_ARGUMENTS.exchange, 'alternate-exchange'])).toEqual(new Set(EXCHANGE_RULES.keys()))
 })
 

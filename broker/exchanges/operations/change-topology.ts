@@ -5,7 +5,7 @@ import type { RequestContext } from '../../access/request-context.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { AmqpResource, DeclareAmqpRequest, DeclareAmqpResponse, DeleteAmqpRequest } from '../admin-types.ts'
-import { checkSameArguments, EXCHANGE_RULES, OPERATOR_ARGUMENTS, QUEUE_RULES } from '../arguments.ts'
+import { checkKnownArguments, checkSameArguments, EXCHANGE_RULES, OPERATOR_ARGUMENTS, QUEUE_RULES } from '../arguments.ts'
 import type { Exchanges } from '../exchanges.ts'
 import { argumentsOf, storedArguments } from '../fields.ts'
 import { resourceOf } from '../names.ts'
@@ -49,15 +49,19 @@ export async function declareResource(
 ): Promise<DeclareAmqpResponse> {
   const declaration = declarationOf(request.resource)
   const { kind, vhost, name, durable } = declaration
+  // Version 0.4.0 accepted this virtual host, so its resources can still be deleted.
+  if (vhost === '') throw invalidRequest(`the ${kind} needs a vhost`)
   const action = await run(context, broker, vhost, async (scope) => {
     scope.isDryRun = request.validateOnly
     if (kind === 'binding') return changeBindings(scope, declaration, 'bind')
     if (kind === 'queue') scope.checkNotReserved(kind, name)
+    const [title, rules] = [scope.title(kind, name), kind === 'queue' ? QUEUE_RULES : EXCHANGE_RULES]
+    // Unlike an application, an operator must learn that a name or a value has no effect.
+    checkKnownArguments(title, rules, declaration.arguments)
     await (kind === 'queue' ? declareQueue : declareExchange)(scope, declaration)
-    // Unlike an application, an operator must learn that a value has not taken effect.
     const current = new Map(argumentsOf(kind === 'queue' ? scope.queue('describe', name).stored : scope.exchange('describe', name)))
     current.delete(OPERATOR_ARGUMENTS)
-    checkSameArguments(scope.title(kind, name), kind === 'queue' ? QUEUE_RULES : EXCHANGE_RULES, declaration.arguments, current)
+    checkSameArguments(title, rules, declaration.arguments, current)
   })
   const created = action === 'create' || action === 'bind'
   if (kind !== 'queue' || !durable) return { created, topicSettings: [] }
@@ -118,7 +122,7 @@ function declarationOf(resource: AmqpResource = { kind: '' }): Declaration {
   const texts = { vhost, name, type, source, destination, routingKey }
   for (const [field, text] of Object.entries(texts))
     if (Buffer.byteLength(text) > SHORT_STRING_BYTES_MAX) throw invalidRequest(`${field} exceeds ${SHORT_STRING_BYTES_MAX} bytes`)
-  for (const [field, text] of Object.entries(kind === 'binding' ? { vhost, source, destination } : { vhost, name }))
+  for (const [field, text] of Object.entries(kind === 'binding' ? { source, destination } : { name }))
     if (text === '') throw invalidRequest(`the ${kind} needs a ${field}`)
   const flags = { durable, autoDelete, internal, passive: false, exclusive: false }
   return { kind, destinationType, ...texts, ...flags, arguments: parseArguments(resource.arguments) }

@@ -28,6 +28,8 @@ export async function openSession(
     node.broker.checkServing()
   }
   const selected = hasVirtualHost(view.image, virtualHost) ? virtualHost : fallbackHost
+  if (selected === undefined && virtualHost === '')
+    throw new ExchangeError('NOT_ALLOWED', "vhost '' not found; for the vhost '/', remove the slash at the end of the URL, or append %2F")
   if (selected === undefined && !config.autoCreateTopics)
     throw new ExchangeError(
       'NOT_ALLOWED',

@@ -9,6 +9,7 @@ import {
   EXCHANGE_TYPES,
   invalidArgument,
   MATCH_RULE,
+  withoutUnknown,
 } from '../arguments.ts'
 import { argumentsOf, storedArguments } from '../fields.ts'
 import { textOf } from '../operations/text-fields.ts'
@@ -32,7 +33,8 @@ export async function declareExchange(scope: Scope, declaration: ExchangeDeclara
     const alternate = textOf(table.get('alternate-exchange'))
     if (alternate !== undefined) scope.authorize('read', name)
     if (alternate) scope.authorize('write', alternate)
-    const value = { resource, virtualHost: scope.virtualHost, name, type, durable, autoDelete, internal, arguments: storedArguments(table) }
+    const stored = storedArguments(withoutUnknown(EXCHANGE_RULES, table))
+    const value = { resource, virtualHost: scope.virtualHost, name, type, durable, autoDelete, internal, arguments: stored }
     await scope.audit({ action: 'create', type: 'exchange', name: resource, details: type }, () =>
       scope.node.topology.add({ $case: 'exchange', value }),
     )

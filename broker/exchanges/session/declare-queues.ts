@@ -5,7 +5,15 @@ import { consumersOf, queueTopicProblem } from '../../../controller/metadata/top
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { accessOfOwner, ownerOf } from '../../access/owner-access.ts'
 import { createManagedQueue, deleteManagedQueue } from '../../queues/operations/managed-queues.ts'
-import { checkArguments, checkSame, checkSameArguments, invalidArgument, QUEUE_RULES, queueOptionsOf } from '../arguments.ts'
+import {
+  checkArguments,
+  checkSame,
+  checkSameArguments,
+  invalidArgument,
+  QUEUE_RULES,
+  queueOptionsOf,
+  withoutUnknown,
+} from '../arguments.ts'
 import { argumentsOf, storedArguments } from '../fields.ts'
 import { queueNameOf } from '../names.ts'
 import { ExchangeError } from '../operations/exchange-error.ts'
@@ -98,7 +106,7 @@ async function createQueue(scope: Scope, declaration: QueueDeclaration): Promise
     name,
     durable,
     autoDelete,
-    arguments: storedArguments(table),
+    arguments: storedArguments(withoutUnknown(QUEUE_RULES, table)),
     node: isTopic ? undefined : node.topology.thisNode,
     session: exclusive ? scope.id : '',
     ...ownerOf(context),

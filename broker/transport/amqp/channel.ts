@@ -122,6 +122,9 @@ export class AmqpChannel {
       case 'channel.flow':
         if (!method.active) throw unsupported('pausing a channel')
         return reply({ is: 'channel.flow-ok', active: true })
+      case 'access.request':
+        // Clients that began with AMQP 0-8 still send it. As in RabbitMQ, the ticket has no meaning.
+        return reply({ is: 'access.request-ok', ticket: 1 })
       case 'confirm.select':
         if (this.#isTransactional) throw new AmqpError('PRECONDITION_FAILED', 'a transactional channel cannot use confirms')
         this.#confirms ??= new Confirms((confirmation) => this.#send(confirmation))

@@ -32,6 +32,8 @@ export const METHODS = {
   'channel.flow-ok': [20, 21, { active: 'bit' }],
   'channel.close': [20, 40, CLOSE],
   'channel.close-ok': [20, 41, {}],
+  'access.request': [30, 10, { realm: text, exclusive: 'bit', passive: 'bit', active: 'bit', write: 'bit', read: 'bit' }],
+  'access.request-ok': [30, 11, { ticket: 'short' }],
   'exchange.declare': [40, 10, { ...NAMED, type: text, passive: 'bit', durable: 'bit', autoDelete: 'bit', internal: 'bit', ...OPTIONS }],
   'exchange.declare-ok': [40, 11, {}],
   'exchange.delete': [40, 20, { ...NAMED, ifUnused: 'bit', noWait: 'bit' }],
