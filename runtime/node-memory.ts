@@ -1,4 +1,5 @@
 /** Finds the memory limits of this process. */
+import { cgroupMemoryBytes } from './cgroup-memory.ts'
 import type { MemoryLimits } from './runtime.ts'
 
 const MIB = 1024 * 1024
@@ -21,5 +22,6 @@ export function oldGenerationBytes(limitBytes: number, flags: string): number {
 
 export function totalMemoryBytes(): number {
   // Without a cgroup limit, the constrained memory is 0 or exceeds the machine's memory.
-  return Math.min(process.constrainedMemory() || Number.POSITIVE_INFINITY, process.getBuiltinModule('node:os').totalmem())
+  const ownBytes = process.constrainedMemory() || Number.POSITIVE_INFINITY
+  return Math.min(ownBytes, cgroupMemoryBytes(), process.getBuiltinModule('node:os').totalmem())
 }
