@@ -131,6 +131,8 @@ export class SimNode {
   /** Ids of the nodes for the `join` setting at the next start. If empty, the node starts as an initial member of the cluster. */
   join: readonly number[] = []
   snapshotEvery: number = SNAPSHOT_EVERY
+  /** The setting `limits.disk_min_free` at the next start. */
+  diskMinFreeBytes = 0
   /** Creates the client with which a mirror reads its source. */
   openSource: (process: SimProcess, options: SourceOptions) => Promise<Source> = () => Promise.reject(new Error('the run has no source'))
 
@@ -161,7 +163,7 @@ export class SimNode {
       listen: [{ host: this.host, port: PORT }],
       insecure: true,
       limits: {
-        diskMinFreeBytes: 0,
+        diskMinFreeBytes: this.diskMinFreeBytes,
         tailCacheBytes: this.#parts.tailCacheBytes,
         ...(this.#parts.archiveCacheBytes !== undefined && { archiveCacheBytes: this.#parts.archiveCacheBytes }),
         ...this.#parts.journal,
