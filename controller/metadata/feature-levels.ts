@@ -71,6 +71,7 @@ const FEATURES = {
   'acl-networks': { level: 9, title: 'an ACL for a network or for a non-canonical IPv6 address' },
   'log-out': { level: 9, title: 'the revocation of a session' },
   'cursor-topic-ids': { level: 9, title: 'topic ids in HTTP cursors' },
+  'restored-tails': { level: 9, title: 'restoring a mirror with open transactions' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES
