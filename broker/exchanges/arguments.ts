@@ -77,6 +77,8 @@ export interface QueueOptions {
   readonly expiresMs: number
   readonly lengthMax: number
   readonly redeliveriesMax: number
+  /** After this many redeliveries, a requeued message moves to the back. RabbitMQ would drop it at its default limit of 20. */
+  readonly headRedeliveriesMax: number
   readonly rejectsPublish: boolean
   readonly deadLetterExchange: string | undefined
   readonly deadLetterKey: string | undefined
@@ -91,17 +93,21 @@ export function queueOptionsOf(table: FieldTable): QueueOptions {
     const value = integerOf(table.get(name)) ?? -1
     return value < 0 ? Number.POSITIVE_INFINITY : value
   }
+  const isQuorum = textOf(table.get('x-queue-type')) === 'quorum'
+  const deliveryLimit = integerOf(table.get('x-delivery-limit'))
+  const quorumHeadMax = deliveryLimit === undefined ? 20 : deliveryLimit < 0 ? 0 : Number.POSITIVE_INFINITY
   return {
     ttlMs: limit('x-message-ttl'),
     expiresMs: limit('x-expires'),
     lengthMax: limit('x-max-length'),
     redeliveriesMax: limit('x-delivery-limit'),
+    headRedeliveriesMax: isQuorum ? quorumHeadMax : Number.POSITIVE_INFINITY,
     rejectsPublish: table.has('x-max-length') && textOf(table.get('x-overflow')) === 'reject-publish',
     deadLetterExchange: textOf(table.get('x-dead-letter-exchange')),
     deadLetterKey: textOf(table.get('x-dead-letter-routing-key')),
     keepsDeadLetters: textOf(table.get('x-dead-letter-strategy')) === 'at-least-once',
     hasSingleConsumer: table.get('x-single-active-consumer')?.value === true,
-    isQuorum: textOf(table.get('x-queue-type')) === 'quorum',
+    isQuorum,
   }
 }
 
