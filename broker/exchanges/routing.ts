@@ -3,54 +3,66 @@ import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { type Exchange, findExchange, findQueue } from '../../controller/metadata/topology-lookup.ts'
 import { DELAY_MAX_MS } from '../../protocol/delays.ts'
 import type { StoredBinding, StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
+import type { Access } from '../access/access.ts'
 import { DELAYED_TYPE } from './arguments.ts'
+import { BindingIndex, type Bindings, type Spend } from './binding-index.ts'
 import { argumentsOf, isSameField, itemsOf, scalarText } from './fields.ts'
 import { textOf } from './operations/text-fields.ts'
 import type { FieldTable, FieldValue } from './message.ts'
 import { resourceOf } from './names.ts'
+import { ExchangeError } from './operations/exchange-error.ts'
+import { isReplyAddress } from './replies.ts'
 
 type Headers = FieldTable | undefined
-type Bindings = ReadonlyMap<string, StoredBinding>
-type Matcher = (key: string, headers: Headers) => readonly StoredBinding[]
 
-/** The bindings of an exchange are immutable, so a change replaces the key. */
-const MATCHERS = new WeakMap<Bindings, Matcher>()
+/** Limits the search for the `CC` and `BCC` keys of one message to some tens of milliseconds. */
+const STEPS_MAX = 5_000_000
 
 interface Route {
-  readonly virtualHost: string
-  readonly exchange: string
-  readonly key: string
   readonly queues: ReadonlyMap<StoredQueue, number>
+  /** The resources that the keys name at the default exchange, whether or not they exist. */
+  readonly addressed: readonly string[]
 }
 
-/** The route of the last message without headers. Consecutive messages usually share it. */
-const LAST_ROUTES = new WeakMap<MetadataImage, Route>()
+/** The bindings of the exchanges that visit all of them for each message. An array is faster to iterate. */
+const LISTS = new WeakMap<Bindings, readonly StoredBinding[]>()
 
-/** Returns each queue once, with the delay of the message in milliseconds. */
+/** The route of the last message without headers. Consecutive messages usually share it. */
+const LAST_ROUTES = new WeakMap<MetadataImage, Route & { readonly virtualHost: string; readonly exchange: string; readonly key: string }>()
+
+/**
+ * Returns each queue once, with the delay of the message in milliseconds. Bindings were authorized when they were made. The default exchange
+ * has none, even as an alternate exchange, so `sender` needs `write` on each queue that the keys name there.
+ */
 export function route(
   image: MetadataImage,
   virtualHost: string,
   exchange: string,
   keys: readonly string[],
   headers: Headers,
+  sender?: Pick<Access, 'check'>,
 ): Route['queues'] {
-  const [key] = keys
-  if (key === undefined || keys.length > 1 || (headers?.size ?? 0) > 0) return findQueues(image, virtualHost, exchange, keys, headers)
-  const last = LAST_ROUTES.get(image)
-  if (last?.key === key && last.exchange === exchange && last.virtualHost === virtualHost) return last.queues
-  const queues = findQueues(image, virtualHost, exchange, keys, headers)
-  LAST_ROUTES.set(image, { virtualHost, exchange, key, queues })
+  const { queues, addressed } = cachedRoute(image, virtualHost, exchange, keys, headers)
+  for (const resource of addressed) sender?.check('write', 'topic', resource)
   return queues
 }
 
-function findQueues(
-  image: MetadataImage,
-  virtualHost: string,
-  exchange: string,
-  keys: readonly string[],
-  headers: Headers,
-): Route['queues'] {
+function cachedRoute(image: MetadataImage, virtualHost: string, exchange: string, keys: readonly string[], headers: Headers): Route {
+  const [key] = keys
+  if (key === undefined || keys.length > 1 || (headers?.size ?? 0) > 0)
+    return findRoute(image, virtualHost, exchange, new Set(keys), headers)
+  const last = LAST_ROUTES.get(image)
+  if (last?.key === key && last.exchange === exchange && last.virtualHost === virtualHost) return last
+  const { queues, addressed } = findRoute(image, virtualHost, exchange, new Set(keys), headers)
+  const found = { virtualHost, exchange, key, queues, addressed }
+  LAST_ROUTES.set(image, found)
+  return found
+}
+
+function findRoute(image: MetadataImage, virtualHost: string, exchange: string, keys: ReadonlySet<string>, headers: Headers): Route {
   const queues = new Map<StoredQueue, number>()
+  const addressed: string[] = []
+  const spend = stepLimit()
   const reach = (resource: string, delayMs: number): void => {
     const queue = findQueue(image, resource)
     if (queue !== undefined && !queues.has(queue)) queues.set(queue, delayMs)
@@ -60,12 +72,14 @@ function findQueues(
   for (const [resource, earlierMs] of visited) {
     const found = resource === '' ? undefined : findExchange(image, resource)
     if (found === undefined) {
-      if (resource === resourceOf(virtualHost, '')) for (const key of keys) reach(resourceOf(virtualHost, key), earlierMs)
+      if (resource !== resourceOf(virtualHost, '')) continue
+      for (const key of keys) if (!isReplyAddress(key)) addressed.push(resourceOf(virtualHost, key))
+      for (const queue of addressed) reach(queue, earlierMs)
       continue
     }
     const delayMs = found.type === DELAYED_TYPE ? delayOf(headers) : earlierMs
     const bindings = image.topology.bindingsFrom.get(resource)
-    const matches = bindings === undefined ? [] : keys.flatMap((key) => matcherOf(found, bindings)(key, headers))
+    const matches = bindings === undefined ? [] : matchesOf(routingTypeOf(found), bindings, keys, headers, spend)
     for (const { destination, toExchange } of matches) {
       if (toExchange) visited.set(destination, delayMs)
       else reach(destination, delayMs)
@@ -73,7 +87,7 @@ function findQueues(
     const alternate = matches.length === 0 ? textOf(argumentsOf(found).get('alternate-exchange')) : undefined
     if (alternate !== undefined) visited.set(resourceOf(virtualHost, alternate), delayMs)
   }
-  return queues
+  return { queues, addressed }
 }
 
 /** The routing key, followed by those of the `CC` and `BCC` headers. */
@@ -92,41 +106,28 @@ function delayOf(headers: Headers): number {
   return delayMs > 0 ? Math.min(delayMs, DELAY_MAX_MS) : 0
 }
 
-function matcherOf(exchange: Exchange, bindings: Bindings): Matcher {
-  let matcher = MATCHERS.get(bindings)
-  if (matcher === undefined) {
-    matcher = compile(routingTypeOf(exchange), [...bindings.values()])
-    MATCHERS.set(bindings, matcher)
-  }
-  return matcher
-}
-
-function compile(type: string | undefined, bindings: readonly StoredBinding[]): Matcher {
-  if (type === 'fanout') return () => bindings
-  if (type === 'headers') return (_, headers) => bindings.filter((binding) => matchesHeaders(argumentsOf(binding), headers))
-  const byKey = Map.groupBy(bindings, ({ routingKey }) => routingKey)
-  if (type === 'direct') return (key) => byKey.get(key) ?? []
-  const patterns = [...byKey].filter(([key]) => /[*#]/.test(key)).map(([key, own]) => ({ pattern: wordsOf(key), own }))
-  return (key) => {
-    const words = wordsOf(key)
-    return [...(byKey.get(key) ?? []), ...patterns.filter(({ pattern }) => matchesTopic(pattern, words)).flatMap(({ own }) => own)]
+function stepLimit(): Spend {
+  let left = STEPS_MAX
+  return (steps) => {
+    left -= steps
+    if (left < 0)
+      throw new ExchangeError('PRECONDITION_FAILED', 'the CC and BCC keys of the message take too long to route; use fewer or shorter keys')
   }
 }
 
-function wordsOf(key: string): string[] {
-  return key === '' ? [] : key.split('.')
-}
-
-/** Backtracks only to the last `#`, so that no pattern takes exponential time. */
-function matchesTopic(pattern: readonly string[], words: readonly string[]): boolean {
-  let [at, afterHash, hashEnd] = [0, -1, 0]
-  for (let word = 0; word < words.length;) {
-    if (pattern[at] === '#') [afterHash, hashEnd] = [++at, word]
-    else if (pattern[at] === '*' || pattern[at] === words[word]) [at, word] = [at + 1, word + 1]
-    else if (afterHash >= 0) [at, word] = [afterHash, ++hashEnd]
-    else return false
-  }
-  return pattern.slice(at).every((rest) => rest === '#')
+/** Returns each binding once, however many keys it matches. */
+function matchesOf(
+  type: string | undefined,
+  bindings: Bindings,
+  keys: ReadonlySet<string>,
+  headers: Headers,
+  spend: Spend,
+): readonly StoredBinding[] {
+  if (type === 'direct') return BindingIndex.of(bindings).equalTo(keys, spend)
+  if (type === 'topic') return BindingIndex.of(bindings).matching(keys, spend)
+  const all = LISTS.get(bindings) ?? [...bindings.values()]
+  LISTS.set(bindings, all)
+  return type === 'fanout' ? all : all.filter((binding) => matchesHeaders(argumentsOf(binding), headers))
 }
 
 function matchesHeaders(table: FieldTable, headers: Headers): boolean {

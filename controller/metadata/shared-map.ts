@@ -57,6 +57,11 @@ export class SharedMap<Value> implements ReadonlyMap<string, Value> {
       : next
   }
 
+  /** The values that only one of two versions has. A replaced value is in both lists. Skips the buckets that the versions share. */
+  changesSince(older: SharedMap<Value>): { readonly removed: readonly Value[]; readonly added: readonly Value[] } {
+    return { removed: older.#valuesNotIn(this), added: this.#valuesNotIn(older) }
+  }
+
   get(key: string): Value | undefined {
     return this.#buckets[this.#bucketOf(key)]?.get(key)
   }
@@ -83,6 +88,13 @@ export class SharedMap<Value> implements ReadonlyMap<string, Value> {
 
   [Symbol.iterator](): MapIterator<[string, Value]> {
     return this.entries()
+  }
+
+  #valuesNotIn(other: SharedMap<Value>): Value[] {
+    const values: Value[] = []
+    for (const [number, bucket] of this.#buckets.entries())
+      if (bucket !== other.#buckets[number]) for (const [key, value] of bucket) if (other.get(key) !== value) values.push(value)
+    return values
   }
 
   /** Returns the key's bucket index, using the FNV-1a hash. The index is the same on every node, although nothing depends on that. */
