@@ -3,7 +3,7 @@ import { destinationOf, idOf, specOf } from '../../client/admin/declarative/amqp
 import type { AmqpConfiguration, AmqpResource } from '../../client/index.ts'
 import { plural } from '../terminal/arguments.ts'
 import type { Definitions } from './definitions.ts'
-import { foreignKeyOf, matchingPolicies, POLICY_KEYS, type Policy, type PolicyTarget, withPolicy } from './policies.ts'
+import { foreignKeyOf, matchingPolicies, POLICY_KEYS, type Policy, type PolicyTarget, withPolicies } from './policies.ts'
 import { titleOf } from './titles.ts'
 
 type Named = Definitions['exchanges' | 'queues'][number]
@@ -98,7 +98,7 @@ class Conversion {
   }
 
   #withPolicies(resource: Named, target: PolicyTarget): Record<string, unknown> {
-    let table = { ...resource.arguments }
+    const applied: Policy[] = []
     for (const layer of this.#layers) {
       const [policy, ...others] = matchingPolicies(layer, target, resource.vhost, resource.name).filter((one) => {
         const key = foreignKeyOf(one, target)
@@ -110,9 +110,9 @@ class Conversion {
         this.omitted.push(`${title} for ${titleOf(resource)}: ${policy.title} has the same priority, and was used`)
       if (POLICY_KEYS[target].some((key) => key in policy.definition))
         this.#matchCounts.set(policy, (this.#matchCounts.get(policy) ?? 0) + 1)
-      table = withPolicy(table, target, policy)
+      applied.push(policy)
     }
-    return table
+    return withPolicies(resource.arguments, target, applied)
   }
 }
 

@@ -53,14 +53,18 @@ export function matchingPolicies(policies: readonly Policy[], target: PolicyTarg
   return matching.sort((a, b) => b.priority - a.priority)
 }
 
-/** An argument overrides the policy, except that the lower limit applies. A negative limit means unlimited. */
-export function withPolicy(table: Policy['definition'], target: PolicyTarget, { definition }: Policy): Record<string, unknown> {
+/** Merges the policies that apply, operator policy first, with the arguments. Of two limits, the lower one applies. */
+export function withPolicies(table: Policy['definition'], target: PolicyTarget, policies: readonly Policy[]): Record<string, unknown> {
   const result = { ...table }
-  for (const key of POLICY_KEYS[target].filter((one) => one in definition)) {
+  for (const key of POLICY_KEYS[target]) {
     const name = target === 'exchanges' ? key : `x-${key}`
-    const [own, value] = [table[name], definition[key]]
-    const isLower = typeof own === 'number' && typeof value === 'number' && value >= 0 && (own < 0 || value < own)
-    if (own === undefined || isLower) result[name] = value
+    const fromPolicies = policies.map(({ definition }) => definition[key])
+    // This is the only setting for which RabbitMQ prefers a policy to an argument.
+    const byPrecedence = key === 'overflow' && target === 'quorum_queues' ? [...fromPolicies, table[name]] : [table[name], ...fromPolicies]
+    const values = byPrecedence.filter((value) => value !== undefined)
+    // A negative limit means unlimited.
+    const limits = values.filter((value): value is number => typeof value === 'number' && value >= 0)
+    if (values.length > 0) result[name] = limits.length > 0 ? Math.min(...limits) : values[0]
   }
   return result
 }
