@@ -1,5 +1,8 @@
 /** Counts the messages of many queues with a few requests per node. Unlike a declaration, this does not restart `x-expires`. */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import { describeQueues } from '../../queues/operations/describe-queues.ts'
+import { lookUpPositions } from '../../records/log-positions.ts'
 import { nodeContext } from '../../records/node-context.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import type { QueueCounts, StoredQueue } from '../admin-types.ts'
@@ -7,6 +10,7 @@ import { queueNameOf } from '../names.ts'
 import { nodeCalls } from './node-calls.ts'
 
 const TIMEOUT_MS = 5000
+const RECOUNTS_MAX = 32
 
 export type CountDeps = Parameters<typeof nodeCalls>[0]
 
@@ -23,9 +27,37 @@ export async function countMessages(broker: CountDeps, queues: readonly StoredQu
 async function countDurable(broker: CountDeps, queues: readonly StoredQueue[]): Promise<QueueCounts[]> {
   const groups = new Map(queues.map(({ resource }) => [resource, queueNameOf(resource).group]))
   await broker.lazyQueues.load()
-  return (await describeQueues(nodeContext(broker, queueNameOf('').purpose), broker, { topic: '', group: '' }))
+  const counts = (await describeQueues(nodeContext(broker, queueNameOf('').purpose), broker, { topic: '', group: '' }))
     .filter(({ topic, group, partition, error }) => groups.get(topic) === group && partition === 0 && error === undefined)
     .map(({ topic, ready, leased }) => ({ resource: topic, ready, unacknowledged: leased }))
+  const backlogs = counts.filter(({ ready }) => ready > 0)
+  const positions = await lookUpPositions(
+    broker,
+    backlogs.map(({ resource }) => ({ topic: resource, partition: 0, target: { kind: 'latest' } })),
+  )
+  // The queue engine counts the markers and the aborted records of a long backlog as messages.
+  const estimated = backlogs.filter((_, at) => !TidemarkError.is(positions[at]) && positions[at]?.hasTransactions === true)
+  const untilMs = broker.runtime.clock.monotonic() + TIMEOUT_MS
+  await mapConcurrently(estimated, RECOUNTS_MAX, async (one) => {
+    if (broker.runtime.clock.monotonic() < untilMs) one.ready = await countAtHome(broker, one.resource).catch(() => one.ready)
+  })
+  return counts
+}
+
+async function countAtHome(broker: CountDeps, resource: string): Promise<number> {
+  const id = broker.view.image.topics.get(resource)?.topicId ?? ''
+  const request = { resource, id, call: { $case: 'count', value: true } } as const
+  const { count } = await broker.router.toLeader(
+    THIS_NODE,
+    { topic: resource, topicId: id, partition: 0 },
+    {
+      kind: 'read',
+      timeoutMs: TIMEOUT_MS,
+      local: () => nodeCalls(broker).callQueueHome(request),
+      remote: (node) => node.callQueueHome(request),
+    },
+  )
+  return count
 }
 
 async function countTemporary(broker: CountDeps, nodeId: number, queues: readonly StoredQueue[]): Promise<QueueCounts[]> {

@@ -5,15 +5,18 @@ import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { peekJobs } from '../../queues/operations/describe-queues.ts'
 import { NO_JOBS, requestOf, routeWork } from '../../queues/operations/jobs.ts'
-import { countJobs, DEFAULT_SETTINGS, type ManagedQueue, type Settings } from '../../queues/operations/managed-queues.ts'
+import { DEFAULT_SETTINGS, type ManagedQueue, type Settings } from '../../queues/operations/managed-queues.ts'
 import { purgeQueues } from '../../queues/operations/purge-queues.ts'
 import { UNLIMITED_ATTEMPTS } from '../../queues/state/attempts.ts'
 import type { SettlementOutcome } from '../../queues/state/round.ts'
 import { nodeContext } from '../../records/node-context.ts'
 import { openWriter } from '../../records/operations/open-writer.ts'
 import type { TopicWriter, WrittenRecord } from '../../records/topic-writer.ts'
+import { queueOptionsOf } from '../arguments.ts'
+import { argumentsOf } from '../fields.ts'
 import { queueNameOf } from '../names.ts'
 import type { ExchangeDeps } from '../services.ts'
+import { MessageCounter } from './message-counter.ts'
 import { messageOf, recordOf } from './message-records.ts'
 import {
   type Action,
@@ -52,6 +55,7 @@ export class DurableStore implements HomeStore {
   readonly #queue: StoredQueue
   readonly #name: ManagedQueue
   readonly #context: RequestContext
+  readonly #counter: MessageCounter
   #writer: TopicWriter | undefined
   /** The end of the log when the queue last had no unfinished jobs. */
   #drainedOffset = -1
@@ -61,6 +65,7 @@ export class DurableStore implements HomeStore {
     this.#queue = queue
     this.#name = queueNameOf(queue.resource)
     this.#context = nodeContext(broker, this.#name.purpose, { signal })
+    this.#counter = new MessageCounter(broker, this.#context, this.#name, queueOptionsOf(argumentsOf(queue)).lengthMax)
   }
 
   async writer(): Promise<TopicWriter> {
@@ -105,9 +110,13 @@ export class DurableStore implements HomeStore {
 
   async countReady(): Promise<number> {
     const endOffset = this.#endOffset
-    const { ready, inFlight } = await countJobs(this.#broker, this.#name)
-    this.#drainedOffset = ready + inFlight === 0 ? endOffset : -1
+    const { ready, held } = await this.#counter.count()
+    this.#drainedOffset = ready + held === 0 ? endOffset : -1
     return ready
+  }
+
+  async countHeld(): Promise<number> {
+    return (await this.#counter.count()).held
   }
 
   async peek(maxJobs: number): Promise<LeasedMessage[]> {
