@@ -16,6 +16,7 @@ import { queueOptionsOf } from '../arguments.ts'
 import { argumentsOf } from '../fields.ts'
 import { queueNameOf } from '../names.ts'
 import type { ExchangeDeps } from '../services.ts'
+import { withCopyBudget } from './copy-budget.ts'
 import { MessageCounter } from './message-counter.ts'
 import { messageOf, recordOf } from './message-records.ts'
 import {
@@ -25,6 +26,7 @@ import {
   type HomeStore,
   LEASE_MS,
   type LeasedMessage,
+  memoryOf,
   NO_WORK,
   type QueuedMessage,
   WORK_BYTES_MAX,
@@ -77,6 +79,11 @@ export class DurableStore implements HomeStore {
 
   async append(messages: readonly QueuedMessage[]): Promise<AppendResult[]> {
     const writer = await this.writer()
+    const bytes = messages.reduce((sum, message) => sum + memoryOf(message), 0)
+    return withCopyBudget(this.#broker, bytes, () => this.#write(writer, messages))
+  }
+
+  async #write(writer: TopicWriter, messages: readonly QueuedMessage[]): Promise<AppendResult[]> {
     const nowMs = Math.floor(this.#broker.time.now())
     const records = messages.map((message) => recordOf(message, nowMs))
     // The batch is shared, so one invalid message must not fail the others.
