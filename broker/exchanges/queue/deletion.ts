@@ -5,6 +5,7 @@
 import { consumersOf, findQueue } from '../../../controller/metadata/topology-lookup.ts'
 import type { DeleteTopicsRequest, TopicResults } from '../../../controller/requests.ts'
 import type { StoredQueue } from '../../../protocol/gen/tidemark/v1/topology.ts'
+import { waitAtMost } from '../../../protocol/retry.ts'
 import { isError } from '../../../runtime/identity.ts'
 import { nodeContext } from '../../records/node-context.ts'
 import { titleOf } from '../names.ts'
@@ -23,12 +24,30 @@ export class Deletion {
   readonly #queue: StoredQueue
   /** The condition that was announced when the queue was deleted. */
   finalCondition: string | undefined
+  /** This node's consumers that are being removed, including the deletion that may follow. */
+  readonly #departures = new Map<string, PromiseWithResolvers<void>>()
   #isCancelling = false
 
   constructor(broker: ExchangeDeps, topology: TopologyClient, queue: StoredQueue) {
     this.#broker = broker
     this.#topology = topology
     this.#queue = queue
+  }
+
+  /** Must be called as soon as a consumer starts to leave, and be followed by `endDeparture`. */
+  beginDeparture(consumerId: string): void {
+    if (this.#queue.autoDelete) this.#departures.getOrInsertComputed(consumerId, () => Promise.withResolvers())
+  }
+
+  endDeparture(consumerId: string): void {
+    this.#departures.get(consumerId)?.resolve()
+    this.#departures.delete(consumerId)
+  }
+
+  /** The wait is limited, because a consumer's channel first writes its pending messages, which a full queue can block. */
+  awaitDepartures(): Promise<void> {
+    const { runtime, router } = this.#broker
+    return waitAtMost(runtime.timers, router.failoverMs, Promise.all(this.#departures.values().map(({ promise }) => promise)))
   }
 
   /** Rejects with `PRECONDITION_FAILED` if the queue is kept, as does `deleteIf`. */
