@@ -30,13 +30,13 @@ export function addMirror(program: Command): void {
   add('show', 'show the settings of a mirror and its progress in each partition', show).alias('describe')
   add(
     'verify',
-    `compare records and group offsets with the source; exits with status ${EXIT.differences} if records differ`,
+    `compare records, transaction outcomes and group offsets with the source; exits with status ${EXIT.differences} if records or outcomes differ`,
     verify,
   ).option('--topic <name>', 'compare the records of only this topic; may be repeated', collect)
   add('pause', 'stop copying; the topics stay read-only', pause)
   add('resume', 'continue after a pause or an unfinished forced promotion', resume).option(
     '--skip-missing',
-    'unblock the partitions whose source deleted records before they were copied',
+    'list the records that the source deleted before they were copied, and continue without them',
   )
   addSettingOptions(add('update', 'change settings and become the owner; to change the connection, give all of its options again', update))
     .option('--no-acls', 'stop copying ACLs')
@@ -96,12 +96,12 @@ async function pause(name: string, _flags: object, options: GlobalOptions): Prom
 
 async function resume(name: string, { skipMissing = false }: { readonly skipMissing?: boolean }, options: GlobalOptions): Promise<void> {
   await withClient(options, async ({ admin }) => {
+    const gaps = skipMissing ? (await admin.mirrors.describe(name)).partitions.filter(({ isSkippable }) => isSkippable) : []
     if (skipMissing) {
-      const gaps = (await admin.mirrors.describe(name)).partitions.filter(({ isSkippable }) => isSkippable)
       for (const { topic, partition, error } of gaps) note(`${topic}-${partition}: ${error}`)
       await confirm(`Resume mirror ${name} without the missing records and tombstones of ${plural(gaps.length, 'partition')}`, options)
     }
-    await admin.mirrors.resume(name, { skipMissing })
+    await admin.mirrors.resume(name, { skipMissing: gaps })
     note(`mirror ${name} resumed`)
     // The change has succeeded, so a failure to describe the mirror must not fail the command.
     await admin.mirrors.describe(name).then(warnAbout, () => {})

@@ -14,7 +14,7 @@ import type {
   VerifyMirrorOptions,
 } from './mirror-types.ts'
 import { checkNames } from '../arguments.ts'
-import { checkCall, checkKnown } from '../known-options.ts'
+import { checkCall } from '../known-options.ts'
 
 const calls = () => import('./mirror-calls.ts')
 
@@ -54,7 +54,7 @@ export class MirrorAdmin {
     return (await calls()).describeMirror(this.#client, name, options)
   }
 
-  /** Makes the nodes read the source again, and compare its records and group offsets with the copies. */
+  /** Makes the nodes read the source again, and compare its records, transaction outcomes and group offsets with the copies. */
   async verify(name: string, options: VerifyMirrorOptions = {}): Promise<MirrorVerification> {
     checkNames({ name })
     return (await calls()).verifyMirror(this.#client, name, options)
@@ -69,9 +69,7 @@ export class MirrorAdmin {
   /** Continues after a pause or an unfinished forced promotion. To copy a diverged topic again, delete the local topic instead. */
   async resume(name: string, options: ResumeMirrorOptions = {}): Promise<void> {
     checkNames({ name })
-    checkKnown(options, { skipMissing: true, signal: true }, 'mirrors.resume')
-    const { skipMissing, signal } = options
-    await change(this.#client, 'resumeMirror', { name, skipMissing: skipMissing === true }, { signal })
+    await (await calls()).resumeMirror(this.#client, name, options)
   }
 
   /**

@@ -1,6 +1,6 @@
 /** The implementation of `MirrorAdmin`. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { MirrorSettings } from '../../protocol/gen/tidemark/v1/mirror_types.ts'
+import type { MirrorGap, MirrorSettings } from '../../protocol/gen/tidemark/v1/mirror_types.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/mirrors.ts'
 import { checkRetentionUnit, parseDuration } from '../../protocol/units.ts'
 import { linkAbort } from '../../runtime/abort.ts'
@@ -21,10 +21,11 @@ import type {
   MirrorVerification,
   PromotedPartition,
   PromoteMirrorOptions,
+  ResumeMirrorOptions,
   UpdateMirrorOptions,
   VerifyMirrorOptions,
 } from './mirror-types.ts'
-import { Attempts } from './changes.ts'
+import { Attempts, change } from './changes.ts'
 import { checkSelection } from '../arguments.ts'
 
 const KNOWN: KnownOptions<UpdateMirrorOptions> = {
@@ -92,6 +93,21 @@ export async function verifyMirror(client: ClusterClient, name: string, options:
     abort.abort()
     abort.release()
   }
+}
+
+export async function resumeMirror(client: ClusterClient, name: string, options: ResumeMirrorOptions): Promise<void> {
+  checkKnown(options, { skipMissing: true, signal: true }, 'mirrors.resume')
+  const { skipMissing = false, signal } = options
+  const gaps = Array.isArray(skipMissing) ? skipMissing.map(gapOf) : []
+  const { supportsGaps } = await change(client, 'resumeMirror', { name, skipMissing: skipMissing === true, gaps }, { signal })
+  if (gaps.length > 0 && !supportsGaps)
+    throw new TidemarkError('UPGRADE_REQUIRED', `mirror ${name} is resumed, but its gaps cannot be skipped until every node is upgraded`)
+}
+
+function gapOf(listed: Partial<MirrorPartition> | undefined): MirrorGap {
+  const { topic, partition, error } = listed ?? {}
+  if (typeof topic === 'string' && typeof partition === 'number' && typeof error === 'string') return { topic, partition, error }
+  throw new TidemarkError('USAGE', '`skipMissing` must list blocked partitions as `mirrors.describe` returns them', { outcome: 'failed' })
 }
 
 export async function promoteMirror(client: ClusterClient, name: string, options: PromoteMirrorOptions): Promise<PromotedPartition[]> {

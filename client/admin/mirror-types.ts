@@ -135,7 +135,7 @@ export interface VerifyMirrorOptions extends AdminCall {
 export interface MirrorVerification {
   /** The size of the record batches that were compared. */
   readonly comparedBytes: number
-  /** The first difference in each partition that has one. */
+  /** The first difference in each partition that has one: a record batch, or the outcome of a transaction. */
   readonly differences: readonly string[]
   /** The group offsets that differ. Those of a group that is active at the source are normally a few seconds behind. */
   readonly groupDifferences: readonly string[]
@@ -143,8 +143,12 @@ export interface MirrorVerification {
 
 /** The options of `admin.mirrors.resume`. */
 export interface ResumeMirrorOptions extends AdminCall {
-  /** Unblocks the partitions whose source deleted records or tombstones before they were copied. The copies then lack those. */
-  readonly skipMissing?: boolean
+  /**
+   * Unblocks partitions whose source deleted records or tombstones before they were copied. The copies then lack those. A list of blocked
+   * partitions from `describe` accepts only the gaps that their errors name. `true` accepts every gap of every partition that is blocked
+   * when the request arrives, until that partition catches up.
+   */
+  readonly skipMissing?: boolean | readonly Pick<MirrorPartition, 'topic' | 'partition' | 'error'>[]
 }
 
 /** The options of `admin.mirrors.promote`. */

@@ -26,16 +26,29 @@ function Pause({ mirror: { name }, onDone, onClose }: Props) {
 }
 
 function Resume({ mirror: { name, partitions }, onDone, onClose }: Props) {
+  // The page refreshes the partitions, but the list must not change while the user decides.
+  const [gaps] = useState(() =>
+    partitions.filter(({ isSkippable }) => isSkippable).map(({ topic, partition, error = '' }) => ({ topic, partition, error })),
+  )
   const [skipMissing, setSkipMissing] = useState(false)
-  const resume = () => call('Mirrors', 'resumeMirror', { name, skipMissing }).then(() => onDone())
+  const resume = () => call('Mirrors', 'resumeMirror', { name, gaps: skipMissing ? gaps : [] }).then(() => onDone())
   return (
     <Dialog title={`Resume ${name}`} action="Resume" onAction={resume} onClose={onClose} isDangerous={skipMissing}>
       <p>The mirror continues after the last copied records.</p>
-      {partitions.some(({ isSkippable }) => isSkippable) && (
-        <label class="check">
-          <input type="checkbox" checked={skipMissing} onChange={() => setSkipMissing(!skipMissing)} /> Skip the records that the source has
-          deleted
-        </label>
+      {gaps.length > 0 && (
+        <>
+          <ul>
+            {gaps.map(({ topic, partition, error }) => (
+              <li key={`${topic}-${partition}`}>
+                {topic}-{partition}: {error.split(';')[0]}
+              </li>
+            ))}
+          </ul>
+          <label class="check">
+            <input type="checkbox" checked={skipMissing} onChange={() => setSkipMissing(!skipMissing)} /> Skip the records and tombstones
+            that are missing in these partitions
+          </label>
+        </>
       )}
     </Dialog>
   )

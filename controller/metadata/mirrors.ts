@@ -5,6 +5,7 @@ import type {
   MirrorCheckpointChange,
   MirrorCreation,
   MirrorPromotion,
+  MirrorResumption,
   MirrorTopicChange,
 } from '../../protocol/gen/tidemark/v1/controller.ts'
 import { type MetadataRecord, StoredMirror } from '../../protocol/gen/tidemark/v1/metadata.ts'
@@ -14,7 +15,7 @@ import type { Decision } from './decision.ts'
 import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
 import { topicById } from './lookup.ts'
-import { checkpointOf, isCopying, isMirrored, mirrorRecord, topicMirrorRecord, topicsOfMirror } from './mirror-state.ts'
+import { checkpointOf, isCopying, isMirrored, type MirrorTopic, mirrorRecord, topicMirrorRecord, topicsOfMirror } from './mirror-state.ts'
 import { isApplied, refusal } from './named-resources.ts'
 import { type CreateContext, createTopics, growTopics } from './topics.ts'
 
@@ -43,7 +44,7 @@ function recordsFor(image: MetadataImage, { name, mirrorId, change }: AlterMirro
     case 'promotion':
       return promote(image, mirror, change.value)
     case 'resumption':
-      return resume(image, mirror, change.value.skipMissing)
+      return resume(image, mirror, change.value)
     case undefined:
       throw refusal('INVALID_REQUEST', `the request has no change to mirror ${name}`)
   }
@@ -140,12 +141,25 @@ function promote(image: MetadataImage, mirror: StoredMirror, { topicIds, ends, i
   return [...records, mirrorRecord(mirror.name, { ...mirror, promotedTopics, promoted: mirror.promoted || isWhole })]
 }
 
-function resume(image: MetadataImage, mirror: StoredMirror, skipMissing: boolean): MetadataRecord[] {
-  const records = topicsOfMirror(image, mirror.name).flatMap(({ topicId, mirror: state }) => {
-    if (!state.stopped && !(skipMissing && state.checkpoints.some(({ isSkippable }) => isSkippable))) return []
-    const checkpoints = state.checkpoints.map((one) =>
-      skipMissing && one.isSkippable ? { ...one, blocked: '', isSkippable: false, skipsMissing: true } : one,
-    )
+/** The blocked partitions that a resumption unblocks, by topic. A gap that has changed since the operator saw it stays blocked. */
+export function skippedBy(image: MetadataImage, name: string, { skipMissing, gaps }: MirrorResumption): Map<MirrorTopic, Set<number>> {
+  const confirmed = new Map(gaps.map(({ topic, partition, error }) => [`${topic}-${partition}`, error]))
+  return new Map(
+    topicsOfMirror(image, name).map((topic) => {
+      const isSkipped = (partition: number): boolean => {
+        const { isSkippable, blocked } = checkpointOf(topic, partition)
+        return isSkippable && (skipMissing || confirmed.get(`${topic.name}-${partition}`) === blocked)
+      }
+      return [topic, new Set(topic.mirror.checkpoints.keys().filter(isSkipped))]
+    }),
+  )
+}
+
+function resume(image: MetadataImage, mirror: StoredMirror, resumption: MirrorResumption): MetadataRecord[] {
+  const unblocked = { blocked: '', isSkippable: false, skipsMissing: true, ...(resumption.skipMissing && { skipBelow: undefined }) }
+  const records = [...skippedBy(image, mirror.name, resumption)].flatMap(([{ topicId, mirror: state }, skipped]) => {
+    if (!state.stopped && skipped.size === 0) return []
+    const checkpoints = state.checkpoints.map((one, partition) => (skipped.has(partition) ? { ...one, ...unblocked } : one))
     return [topicMirrorRecord(topicId, { ...state, stopped: false, checkpoints })]
   })
   return [...records, mirrorRecord(mirror.name, { ...mirror, paused: false })]

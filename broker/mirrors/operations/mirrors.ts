@@ -1,7 +1,8 @@
 /** Mirror administration: create, update, pause, resume and delete. */
 import { isDeepStrictEqual } from 'node:util'
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
-import { type StoredMirror, topicsOfMirror } from '../../../controller/metadata/mirror-state.ts'
+import { checkpointOf, type StoredMirror } from '../../../controller/metadata/mirror-state.ts'
+import { skippedBy } from '../../../controller/metadata/mirrors.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import { audited } from '../../access/audit/audited.ts'
 import { ownerOf } from '../../access/owner-access.ts'
@@ -97,20 +98,23 @@ export const pauseMirror = audited(
 )
 
 export const resumeMirror = audited(
-  async (context: RequestContext, broker: MirrorDeps, { name, skipMissing }: ResumeMirrorRequest) => {
+  async (context: RequestContext, broker: MirrorDeps, { name, ...resumption }: ResumeMirrorRequest) => {
     await beginChange(context, broker)
-    const topics = skipMissing ? topicsOfMirror(broker.view.image, name) : []
-    await alterMirror(broker, existingMirror(broker, name), { $case: 'resumption', value: { skipMissing } })
-    for (const { name: topic, mirror } of topics)
-      for (const [partition, { isSkippable, blocked }] of mirror.checkpoints.entries())
-        if (isSkippable) broker.runtime.log.warn('mirror.skipped', { mirror: name, topic, partition, cause: blocked.split(';')[0] })
+    if (resumption.gaps.length > 0) checkAllNodesSupport(broker.view.image, 'confirmed-gaps')
+    const skipped = skippedBy(broker.view.image, name, resumption)
+    await alterMirror(broker, existingMirror(broker, name), { $case: 'resumption', value: resumption })
+    for (const [topic, partitions] of skipped)
+      for (const partition of partitions) {
+        const [cause] = checkpointOf(topic, partition).blocked.split(';')
+        broker.runtime.log.warn('mirror.skipped', { mirror: name, topic: topic.name, partition, cause })
+      }
   },
   {
-    requested: ({ name, skipMissing }) => ({
+    requested: ({ name, skipMissing, gaps }) => ({
       action: 'resume',
       type: 'mirror',
       name,
-      ...(skipMissing && { details: 'skips missing records' }),
+      ...((skipMissing || gaps.length > 0) && { details: 'skips missing records' }),
     }),
   },
 )

@@ -20,7 +20,11 @@ export function createMirrorsService(broker: Broker): MirrorsServer {
     listMirrors: handle(same, listMirrors, same),
     verifyMirror: handle(same, async (...args) => (await verification()).verifyMirror(...args), same),
     pauseMirror: handle(same, async (...args) => (await changes()).pauseMirror(...args), changed),
-    resumeMirror: handle(same, async (...args) => (await changes()).resumeMirror(...args), changed),
+    resumeMirror: handle(
+      same,
+      async (...args) => (await changes()).resumeMirror(...args),
+      () => ({ supportsGaps: true }),
+    ),
     promoteMirror: handle(same, async (...args) => (await promotion()).promoteMirror(...args), same),
     deleteMirror: handle(same, async (...args) => (await changes()).deleteMirror(...args), changed),
   }

@@ -20,7 +20,7 @@ import {
   StoredSubscription,
   TopicMirror,
 } from "./metadata.ts";
-import { PromotedPartition } from "./mirror_types.ts";
+import { MirrorGap, PromotedPartition } from "./mirror_types.ts";
 import { TopologyRecord } from "./topology.ts";
 
 export const protobufPackage = "tidemark.v1";
@@ -571,6 +571,7 @@ export interface MirrorPromotion {
 /** Reverts a pause and MirrorStop. */
 export interface MirrorResumption {
   skipMissing: boolean;
+  gaps: MirrorGap[];
 }
 
 /** Independent changes, which are decided in order. */
@@ -4658,13 +4659,16 @@ export const MirrorPromotion: MessageFns<MirrorPromotion> = {
 };
 
 function createBaseMirrorResumption(): MirrorResumption {
-  return { skipMissing: false };
+  return { skipMissing: false, gaps: [] };
 }
 
 export const MirrorResumption: MessageFns<MirrorResumption> = {
   encode(message: MirrorResumption, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.skipMissing !== false) {
       writer.uint32(8).bool(message.skipMissing);
+    }
+    for (const v of message.gaps) {
+      MirrorGap.encode(v!, writer.uint32(18).fork()).join();
     }
     return writer;
   },
@@ -4688,6 +4692,14 @@ export const MirrorResumption: MessageFns<MirrorResumption> = {
             }
 
             message.skipMissing = reader.bool();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.gaps.push(MirrorGap.decode(reader, reader.uint32()));
             continue;
           }
         }

@@ -560,6 +560,8 @@ export interface MirrorCheckpoint {
   skipsMissing: boolean;
   /** The first copy has finished. */
   wasComplete: boolean;
+  /** Limits `skips_missing` to the deleted offsets below this one, which the block has named. Unset for no limit. */
+  skipBelow?: number | undefined;
 }
 
 function createBaseMetadataRecord(): MetadataRecord {
@@ -4394,7 +4396,15 @@ export const TopicMirror: MessageFns<TopicMirror> = {
 };
 
 function createBaseMirrorCheckpoint(): MirrorCheckpoint {
-  return { sourceEpoch: 0, syncedMs: 0, blocked: "", isSkippable: false, skipsMissing: false, wasComplete: false };
+  return {
+    sourceEpoch: 0,
+    syncedMs: 0,
+    blocked: "",
+    isSkippable: false,
+    skipsMissing: false,
+    wasComplete: false,
+    skipBelow: undefined,
+  };
 }
 
 export const MirrorCheckpoint: MessageFns<MirrorCheckpoint> = {
@@ -4416,6 +4426,9 @@ export const MirrorCheckpoint: MessageFns<MirrorCheckpoint> = {
     }
     if (message.wasComplete !== false) {
       writer.uint32(48).bool(message.wasComplete);
+    }
+    if (message.skipBelow !== undefined) {
+      writer.uint32(56).uint64(message.skipBelow);
     }
     return writer;
   },
@@ -4479,6 +4492,14 @@ export const MirrorCheckpoint: MessageFns<MirrorCheckpoint> = {
             }
 
             message.wasComplete = reader.bool();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.skipBelow = longToNumber(reader.uint64());
             continue;
           }
         }

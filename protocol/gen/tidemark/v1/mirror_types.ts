@@ -72,6 +72,14 @@ export interface MirrorTransaction {
   firstOffset: number;
 }
 
+/** The missing records that block a partition, as the operator has seen them. */
+export interface MirrorGap {
+  topic: string;
+  partition: number;
+  /** The partition's error, which names the offsets. The gap is not skipped if the partition has another error by now. */
+  error: string;
+}
+
 function createBaseMirrorSettings(): MirrorSettings {
   return {
     source: undefined,
@@ -482,6 +490,74 @@ export const MirrorTransaction: MessageFns<MirrorTransaction> = {
             }
 
             message.firstOffset = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseMirrorGap(): MirrorGap {
+  return { topic: "", partition: 0, error: "" };
+}
+
+export const MirrorGap: MessageFns<MirrorGap> = {
+  encode(message: MirrorGap, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topic !== "") {
+      writer.uint32(10).string(message.topic);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(16).int32(message.partition);
+    }
+    if (message.error !== "") {
+      writer.uint32(26).string(message.error);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MirrorGap {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMirrorGap();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.error = reader.string();
             continue;
           }
         }

@@ -4,7 +4,7 @@
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
-import { MirrorSettings, PromotedPartition } from "./mirror_types.ts";
+import { MirrorGap, MirrorSettings, PromotedPartition } from "./mirror_types.ts";
 
 export const protobufPackage = "tidemark.v1";
 
@@ -109,7 +109,7 @@ export interface MirrorPartition {
   error?:
     | string
     | undefined;
-  /** True if resuming with skip_missing unblocks the partition. */
+  /** True if resuming with skip_missing or gaps unblocks the partition. */
   isSkippable?: boolean | undefined;
 }
 
@@ -133,8 +133,10 @@ export interface VerifyMirrorResponse {
 /** A mirror to resume. */
 export interface ResumeMirrorRequest {
   name: string;
-  /** Unblocks the partitions whose source has deleted records before they were copied. */
+  /** Unblocks every partition whose source has deleted records before they were copied, and accepts further gaps until it catches up. */
   skipMissing: boolean;
+  /** Accepts only these gaps. */
+  gaps: MirrorGap[];
 }
 
 /** The topics to promote. */
@@ -161,6 +163,8 @@ export interface PauseMirrorResponse {
 
 /** The result of ResumeMirror. */
 export interface ResumeMirrorResponse {
+  /** False from a node below feature level 9, which ignores `gaps`. */
+  supportsGaps: boolean;
 }
 
 /** The result of DeleteMirror. */
@@ -1092,7 +1096,7 @@ export const VerifyMirrorResponse: MessageFns<VerifyMirrorResponse> = {
 };
 
 function createBaseResumeMirrorRequest(): ResumeMirrorRequest {
-  return { name: "", skipMissing: false };
+  return { name: "", skipMissing: false, gaps: [] };
 }
 
 export const ResumeMirrorRequest: MessageFns<ResumeMirrorRequest> = {
@@ -1102,6 +1106,9 @@ export const ResumeMirrorRequest: MessageFns<ResumeMirrorRequest> = {
     }
     if (message.skipMissing !== false) {
       writer.uint32(16).bool(message.skipMissing);
+    }
+    for (const v of message.gaps) {
+      MirrorGap.encode(v!, writer.uint32(26).fork()).join();
     }
     return writer;
   },
@@ -1133,6 +1140,14 @@ export const ResumeMirrorRequest: MessageFns<ResumeMirrorRequest> = {
             }
 
             message.skipMissing = reader.bool();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.gaps.push(MirrorGap.decode(reader, reader.uint32()));
             continue;
           }
         }
@@ -1333,11 +1348,14 @@ export const PauseMirrorResponse: MessageFns<PauseMirrorResponse> = {
 };
 
 function createBaseResumeMirrorResponse(): ResumeMirrorResponse {
-  return {};
+  return { supportsGaps: false };
 }
 
 export const ResumeMirrorResponse: MessageFns<ResumeMirrorResponse> = {
-  encode(_: ResumeMirrorResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+  encode(message: ResumeMirrorResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.supportsGaps !== false) {
+      writer.uint32(8).bool(message.supportsGaps);
+    }
     return writer;
   },
 
@@ -1354,6 +1372,14 @@ export const ResumeMirrorResponse: MessageFns<ResumeMirrorResponse> = {
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.supportsGaps = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;

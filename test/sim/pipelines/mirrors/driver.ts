@@ -182,19 +182,20 @@ export class MirrorDriver {
   /** Follows the advice of each block. */
   async #unblock(): Promise<void> {
     const topics = [...this.#clusters.target.image.topics.values()]
+    const skipMissing: { topic: string; partition: number; error: string }[] = []
     for (const { name, topicId, mirror } of topics) {
       const block = mirror?.checkpoints.find(({ blocked }) => blocked !== '')
       if (block === undefined) continue
       // A new copy is blocked again if it takes longer than `delete.retention.ms`.
       if (this.#plan.throttle !== 'off') await this.#admin.mirrors.update(MIRROR, { throttle: 'off' })
       if (name === 'lossy' || !block.isSkippable || this.#clusters.target.seed % 2 === 0) await this.#admin.deleteTopic(name)
-      else this.#model.skipping.add(topicId)
+      else {
+        this.#model.skipping.add(topicId)
+        for (const [partition, { blocked: error, isSkippable }] of mirror?.checkpoints.entries() ?? [])
+          if (isSkippable) skipMissing.push({ topic: name, partition, error })
+      }
     }
-    if (this.#model.skipping.size === 0) return
-    // The request accepts the gaps of the whole mirror, including those that are found while it is in flight.
-    await this.#admin.mirrors.resume(MIRROR, { skipMissing: true }).finally(() => {
-      for (const topicId of this.#model.skippable) this.#model.skipping.add(topicId)
-    })
+    if (skipMissing.length > 0) await this.#admin.mirrors.resume(MIRROR, { skipMissing })
   }
 
   /** The source keeps receiving records, and may still be reachable. */

@@ -19,8 +19,6 @@ export class MirrorModel {
   readonly processed = { staying: new Set<string>(), moving: new Set<string>() }
   /** The ids of the local topics in which the operator has accepted missing records. */
   readonly skipping = new Set<string>()
-  /** The ids of the local topics that have been blocked by a gap which an operator can accept. */
-  readonly skippable = new Set<string>()
   hasLoss = false
   /** The offset at which a first copy last started again, by local topic id. Only `expiring` can, which has one partition. */
   readonly #restarts = new Map<string, number>()
@@ -39,8 +37,6 @@ export class MirrorModel {
     target.onEvent = (nodeId, event, { topic, partition, cause, startOffset }) => {
       if (event === 'mirror.restarted') this.#checkRestart(nodeId, String(topic), Number(startOffset))
       if (event !== 'mirror.blocked') return
-      const topicId = target.imageOf(target.node(nodeId))?.topics.get(String(topic))?.topicId ?? ''
-      if (/deleted offsets|tombstones/.test(String(cause)) && !String(cause).includes('transaction')) this.skippable.add(topicId)
       verdict.count(`blocks: ${/has lost|replaced|created again|deleted offsets|tombstones/.exec(String(cause))?.[0]}`)
       if (!this.#mayBlock(nodeId, String(topic), Number(partition), String(cause)))
         verdict.fail('false-block', `${String(topic)}: ${String(cause)}`)
