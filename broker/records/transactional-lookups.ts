@@ -150,6 +150,7 @@ export class TransactionalLookups {
           countedBytes += span.bytes
         }
         upTo = Math.min(from, spans[0]?.from ?? from)
+        if (spans.length === 0 && windowOffsets === WINDOW_OFFSETS_MAX) upTo = await skipEmptyBelow(view, upTo)
         if (stepCount <= 1) windowOffsets = Math.min(2 * windowOffsets, WINDOW_OFFSETS_MAX)
       }
       return Math.max(log.logStartOffset, stepBack(gaps, upTo, missingCount))
@@ -205,6 +206,22 @@ async function spansOf(view: LogView, from: number, upTo: number): Promise<{ spa
     if (nextOffset >= upTo) break
   }
   return { spans, stepCount }
+}
+
+/** Returns an offset from which there is no record up to `upTo`. It crosses a gap in a logarithmic number of reads. */
+async function skipEmptyBelow(view: LogView, upTo: number): Promise<number> {
+  let [low, high] = [view.partition.records.logStartOffset, upTo]
+  for (let stride = WINDOW_OFFSETS_MAX; high - low > WINDOW_OFFSETS_MAX; stride *= 2) {
+    const probe = Math.max(high - stride, low + Math.floor((high - low) / 2))
+    let isEmpty = true
+    for await (const { batches, nextOffset } of stepsOf(view, probe)) {
+      isEmpty = nextOffset >= high && batches.every((batch) => readBaseOffset(batch) >= high)
+      break
+    }
+    if (isEmpty) high = probe
+    else low = probe
+  }
+  return high
 }
 
 /** Reads from `from` to the end of the view. Skips the offsets that retention deletes meanwhile. */

@@ -133,10 +133,19 @@ export function searchedJobs(wanted: Searched): JobLister {
         const found = offsets.filter((offset) => matches(stateOf(statuses.get(offset))))
         const shown = found.slice(0, max - rows.length)
         end = Math.min(...(shown.length < found.length ? shown : offsets))
-        rows.push(...(await rowsAt(part, shown, statuses)))
+        const added = await rowsAt(part, shown, statuses)
+        rows.push(...added)
+        if (added.length === 0 && end > start) end = await endOfRecordsBelow(part, end)
       }
     })(queue, cursor, signal)
   }
+}
+
+/** Skips the offsets without records below `end`, which could otherwise take millions of requests. */
+async function endOfRecordsBelow({ place: { topic, partition }, signal }: Part, end: number): Promise<number> {
+  const request = { partitions: [{ topic, partition, lastRecords: { count: 1, beforeOffset: end } }] }
+  const { offset, highWatermark } = checked((await call('Log', 'listOffsets', request, { signal })).partitions[0])
+  return highWatermark === undefined ? end : Math.min(end, numberOf(offset) + 1)
 }
 
 /** Skips the records that the queue has not read, because those can only be waiting or cancelled. */

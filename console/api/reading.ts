@@ -132,7 +132,7 @@ export class Reading {
       checked((await call('Log', 'listOffsets', request, { signal })).partitions[0]),
     )
     if (!this.#isBackwards) source.from = found ? Number(offset) : source.to
-    // Only the result for a partition with transactions has a high watermark. An older leader does not know `lastRecords`.
+    // Only a result that the leader has searched for has a high watermark. An older leader does not know `lastRecords`.
     else if (highWatermark !== undefined) source.to = Math.min(source.to, Number(offset) + 1)
   }
 

@@ -9,7 +9,7 @@
  * letters of other sources and the target's own records.
  */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import { readLastOffset } from '../../../protocol/records/batch-header.ts'
+import { readBaseOffset, readLastOffset } from '../../../protocol/records/batch-header.ts'
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import { asBuffer } from '../../../protocol/buffers.ts'
 import { deadLetterTopics, NO_HISTORY, originOf } from '../../../protocol/jobs/dead-letters.ts'
@@ -121,6 +121,9 @@ export class LetterQueue {
     while (next < endOffset && scannedBytes < SCANNED_BYTES_MAX) {
       const batches = await readBatches(this.#broker, targetOf(this.name), next)
       if (batches.length === 0) next = endOffset
+      // The next scan starts at the next batch, however wide the gap before it is.
+      else if (readBaseOffset(batches[0] as Buffer) > endOffset)
+        return { letters, own, from, upTo: Math.min(range.upTo, this.log.stableOffset, readBaseOffset(batches[0] as Buffer)) }
       for (const batch of batches) {
         if (next >= endOffset || scannedBytes >= SCANNED_BYTES_MAX) break
         scannedBytes += batch.length
@@ -178,7 +181,8 @@ export class LetterQueue {
     if (from > nextOffset) return []
     const isResolved = new Set(resolved)
     const strays: number[] = []
-    for (let offset = skipGap(gaps, from); offset < upTo; offset = skipGap(gaps, offset + 1)) {
+    const endOffset = Math.min(upTo, stepForward(gaps, from, SCANNED_OFFSETS_MAX))
+    for (let offset = skipGap(gaps, from); offset < endOffset; offset = skipGap(gaps, offset + 1)) {
       if (!state.isUnfinished(offset) || isResolved.has(offset)) continue
       if (!own.has(offset)) strays.push(offset)
       else if (offset >= nextOffset) break

@@ -193,6 +193,11 @@ async function findOffset(
     case 'offset':
       return { found: await offsetLookups.recordAt(partition, target.offset) }
     case 'last':
+      // Offset arithmetic would end in a gap of which the partition knows nothing.
+      if (partition.log.compactor.sparseBelow > log.logStartOffset || partition.isTiered) {
+        const view = { partition, isUncommitted, endOffset: highWatermark }
+        return { highWatermark, ...(await findAmongTransactions(await offsetLookups.transactional.load(), view, target)) }
+      }
       return atOffset(
         Math.max(log.logStartOffset, stepBack(gaps, Math.min(target.beforeOffset ?? highWatermark, highWatermark), target.count)),
       )
