@@ -30,6 +30,8 @@ import { ProducerState } from './producer-state.ts'
 import { isLate, type Segment, type SegmentParts } from './segments/segment.ts'
 import { checkBegin, checkEnd, corruptLogError, findSegments, readCheckpoint, withoutCheckpoint } from './segments/segment-files.ts'
 import { TimeIndex } from './segments/time-index.ts'
+import { findWideGaps } from './wide-gaps.ts'
+import type { Gaps } from '../protocol/offset-gaps.ts'
 
 export interface RecoveredLog {
   /** The segments, sorted by offset; the last one is the active segment. Empty for a new partition. */
@@ -39,6 +41,7 @@ export interface RecoveredLog {
   readonly producers: ProducerState
   readonly epochs: LeaderEpochs
   readonly compaction: CompactionState
+  readonly wideGaps: Gaps
   /** True if a new checkpoint is needed, because recovery found data after the last one or rebuilt its state. */
   readonly isDirty: boolean
   /** Files left over from an interrupted roll, deletion or compaction. */
@@ -92,6 +95,7 @@ export async function recoverLog(parts: SegmentParts, options: RecoveryOptions):
     producers: replay.producers,
     epochs: replay.epochs,
     compaction: { ...start.compaction, sparseBelow: Math.min(start.compaction.sparseBelow, tail.endOffset) },
+    wideGaps: await findWideGaps(tail.segments, start.logStartOffset, options.indexIntervalBytes),
     isDirty: tail.isDirty || isRebuilt || (snapshot === undefined && (initial.producerCount > 0 || initial.transactions !== undefined)),
     strays: [...strays, ...tail.dropped.map((segment) => segment.path)],
   }

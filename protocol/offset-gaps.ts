@@ -14,6 +14,24 @@ export interface OffsetGap {
 /** The gaps of a partition, in ascending order and never adjacent. Undefined if it has none. */
 export type Gaps = { readonly ranges: readonly OffsetGap[] } | undefined
 
+/** The offsets that are in either list. */
+export function mergeGaps(one: Gaps, other: Gaps): { ranges: OffsetGap[] } | undefined {
+  if (one === undefined && other === undefined) return undefined
+  const ranges: OffsetGap[] = []
+  for (const gap of [...(one?.ranges ?? []), ...(other?.ranges ?? [])].sort((a, b) => a.startOffset - b.startOffset)) {
+    const last = ranges.at(-1)
+    if (last === undefined || last.endOffset < gap.startOffset) ranges.push(gap)
+    else ranges[ranges.length - 1] = { startOffset: last.startOffset, endOffset: Math.max(last.endOffset, gap.endOffset) }
+  }
+  return { ranges }
+}
+
+/** The gaps that end below `offset`. */
+export function gapsBelow(gaps: Gaps, offset: number): Gaps {
+  const ranges = gaps?.ranges.filter(({ endOffset }) => endOffset < offset) ?? []
+  return ranges.length === 0 ? undefined : { ranges }
+}
+
 export function gapAt(gaps: Gaps, offset: number): OffsetGap | undefined {
   return gaps?.ranges.find(({ startOffset, endOffset }) => offset >= startOffset && offset < endOffset)
 }

@@ -157,7 +157,10 @@ export class Cursor {
   #countExpired(records: readonly RecordView[], from: number, upTo: number): number {
     const end = Math.min(upTo, this.partition.log.compactor.expiredBelow)
     if (end <= from) return 0
-    return countOffsets(this.partition.gaps, from, end) - records.filter(({ offset }) => offset >= from && offset < end).length
+    // The log's own gaps can be the result of compaction.
+    return (
+      countOffsets(this.partition.archiveState?.gaps, from, end) - records.filter(({ offset }) => offset >= from && offset < end).length
+    )
   }
 
   async #decode(round: Round): ReturnType<typeof readRecords> {

@@ -7,6 +7,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ArchiveCommit } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { ArchiveState, MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import { mergeGaps } from '../../protocol/offset-gaps.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import type { CommitArchivesRequest, CommitArchivesResponse } from '../requests.ts'
 import { type Decision, decideEntry } from './decision.ts'
@@ -111,7 +112,7 @@ function nextState(topic: TopicMetadata, current: ArchiveState | undefined, comm
     throw conflict(`its manifest is ${before.manifest || 'missing'}`)
   const after = {
     ...(replacedManifest === undefined ? before : state),
-    ...(gaps && { gaps }),
+    ...(gaps && { gaps: mergeGaps(gaps, state.gaps) }),
     startOffset: Math.max(before.startOffset, state.startOffset),
     localStartOffset: Math.max(before.localStartOffset, state.localStartOffset),
   }
