@@ -97,6 +97,8 @@ export interface FetchLimits {
 export interface FetchedPartition extends Result {
   readonly startOffset: number
   readonly endOffset: number
+  /** The last stable offset, or -1 if it is unknown. */
+  readonly stableOffset?: number
   /** The last batch can be incomplete. */
   readonly records: Buffer
   /** Set with `isReadCommitted`. The producer ids are those of the source. */
