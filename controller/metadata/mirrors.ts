@@ -63,7 +63,9 @@ function define(image: MetadataImage, name: string, before: StoredMirror | undef
 
 function create(image: MetadataImage, name: string, { mirror, topics }: MirrorCreation, context: CreateContext): MetadataRecord[] {
   const records = define(image, name, undefined, mirror)
-  return records.length === 0 ? [] : [...records, ...createCopies(image, name, topics, context)]
+  // The definition raises the feature level, so the settings of a topic must not raise it to a lower one afterwards.
+  const raised = { ...image, featureLevel: Math.max(image.featureLevel, levelOf('mirrors')) }
+  return records.length === 0 ? [] : [...records, ...createCopies(raised, name, topics, context)]
 }
 
 /** A topic is created together with its mirror state, so that it is never writable. Throws unless all topics can be created. */
