@@ -37,8 +37,8 @@ const PARTITIONS_MAX = 10_000
 
 /** A log position to resolve to an offset. */
 export type OffsetTarget =
-  /** The log start offset. */
-  | { readonly kind: 'earliest' }
+  /** The log start offset or, with `isLocal`, the first offset that is not only in the archive. */
+  | { readonly kind: 'earliest'; readonly isLocal?: boolean }
   /** The end of the readable range. */
   | { readonly kind: 'latest' }
   /** The record with the largest timestamp. */
@@ -172,7 +172,7 @@ async function findOffset(
   isUncommitted: boolean,
 ): Promise<Found> {
   const { records: log, highWatermark, gaps } = partition
-  if (target.kind === 'earliest') return atOffset(log.logStartOffset)
+  if (target.kind === 'earliest') return atOffset(Math.max(log.logStartOffset, target.isLocal ? partition.log.logStartOffset : 0))
   partition.checkWatermarkKnown()
   if (target.kind === 'unknown') throw new TidemarkError('INVALID_REQUEST', `unknown offset position ${target.name}`)
   const { appliedBelow, expiredBelow } = partition.log.compactor
