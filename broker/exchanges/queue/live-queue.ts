@@ -62,6 +62,8 @@ export class LiveQueue implements QueueParts {
   /** Undefined for a durable queue. */
   readonly #memoryWait: MemoryWait | undefined
   readonly #appends = new Batcher<Append, void>((appends) => this.#write(appends))
+  /** The dead letters for a durable queue do not wait behind publishers, whom a full disk blocks. */
+  readonly #letterAppends = new Batcher<Append, void>((appends) => this.#write(appends, true))
   readonly #reviews = new Batcher<boolean, QueueHomeResponse>((uses) =>
     this.#callHome({ $case: 'review', value: { isUse: uses.includes(true) } }),
   )
@@ -99,11 +101,12 @@ export class LiveQueue implements QueueParts {
     return this.#upkeep
   }
 
-  /** Messages are stored in the order of the calls. */
+  /** Published messages are stored in the order of the calls, and so are dead letters. */
   append(message: QueuedMessage, done: Append['done'], isDeadLetter = false): void {
     const append = { message, isDeadLetter, done }
     this.#memoryWait?.enqueued(append)
-    void this.#appends.add(append, memoryOf(message))
+    const batcher = isDeadLetter && this.stored.node === undefined ? this.#letterAppends : this.#appends
+    void batcher.add(append, memoryOf(message))
   }
 
   /** Counts the ready messages. `isUse` restarts the period of `x-expires`. */
@@ -201,14 +204,14 @@ export class LiveQueue implements QueueParts {
     this.#abort.abort(reason ?? new TidemarkError('UNKNOWN_TOPIC', `no ${this.subject.name}`))
   }
 
-  async #write(batch: readonly Append[]): Promise<void> {
+  async #write(batch: readonly Append[], areDeadLetters = false): Promise<void> {
     const appends = this.#memoryWait?.started(batch) ?? batch
     const { ttlMs, lengthMax, rejectsPublish, deadLetterExchange } = this.options
     const messages = appends.map(({ message }) => message)
     let results: AppendResult[]
     try {
       const room = rejectsPublish ? Math.max(0, await this.#roomFor(messages.length)) : messages.length
-      results = await (this.#memoryWait?.append(appends.slice(0, room)) ?? this.store.append(messages.slice(0, room)))
+      results = await (this.#memoryWait?.append(appends.slice(0, room)) ?? this.store.append(messages.slice(0, room), areDeadLetters))
     } catch (error) {
       results = messages.map(() => TidemarkError.from(error))
     }

@@ -21,8 +21,8 @@ export const WORK_MESSAGES_MAX = 1000
 export const WORK_BYTES_MAX: number = 1024 * 1024
 
 export interface Store {
-  /** Returns one result per message. Retries during a failover, without creating duplicates. */
-  append(messages: readonly QueuedMessage[]): Promise<AppendResult[]>
+  /** Returns one result per message. Retries during a failover, without duplicates. Dead letters may use the reserve of a full disk. */
+  append(messages: readonly QueuedMessage[], areDeadLetters?: boolean): Promise<AppendResult[]>
   /** Makes one attempt. Waits for messages only if the request has no settlements. */
   work(request: wire.MessageWork): Promise<LeasedMessage[]>
   /** Removes the ready messages. */
