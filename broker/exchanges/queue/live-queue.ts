@@ -171,14 +171,18 @@ export class LiveQueue implements QueueParts {
     return responses.reduce((sum, response) => sum + (response.status === 'fulfilled' ? response.value.count : 0), 0)
   }
 
-  /** Runs a call on this node, which must be the home unless the call is `credit`. */
+  /** Runs a call on this node, which must be the home unless the call is `credit` or `departures`. */
   async serve({ $case, value }: HomeCall): Promise<QueueHomeResponse> {
     if ($case === 'credit') return { count: Math.min(this.dispatcher.credit, UNLIMITED_CREDIT), leased: [] }
+    if ($case === 'departures') return this.deletion.awaitDepartures().then(() => ({ count: 0, leased: [] }))
     const { upkeep, store } = this
     if (upkeep === undefined) throw new TidemarkError('NOT_LEADER', `this node is not the home of ${this.subject.name}`)
     if ($case === 'review') {
       if (value.isUse) upkeep.touch()
-      return { count: await upkeep.review(), leased: [] }
+      const count = await upkeep.review()
+      // The period must not be used up before the client gets its response.
+      if (value.isUse) upkeep.touch()
+      return { count, leased: [] }
     }
     if ($case === 'count') return { count: await (store as HomeStore).countReady(), leased: [] }
     if ($case === 'remaining') return { count: await upkeep.countRemaining(), leased: [] }

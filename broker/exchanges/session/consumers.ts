@@ -93,8 +93,15 @@ export class Consumers {
     }
     const subscription = this.#byTag.get(tag)
     if (subscription === undefined) return
-    const { queue, consumer, entry } = subscription
+    const { queue, consumer } = subscription
     this.#byTag.delete(tag)
+    queue.deletion.beginDeparture(consumer.id)
+    await this.#remove(subscription)
+    queue.deletion.endDeparture(consumer.id)
+  }
+
+  async #remove({ queue, consumer, entry }: Subscription): Promise<void> {
+    const { node } = this.#scope
     queue.dispatcher.remove(consumer)
     await queue.dispatcher.catchUp()
     node.consumerIds.delete(consumer.id)
@@ -109,6 +116,7 @@ export class Consumers {
   /** Ends the deliveries, but does not yet activate the next single active consumer. */
   stop(): void {
     this.#isStopped = true
+    for (const { queue, consumer } of this.#byTag.values()) queue.deletion.beginDeparture(consumer.id)
   }
 
   async cancelAll(): Promise<void> {

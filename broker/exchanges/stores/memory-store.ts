@@ -113,6 +113,10 @@ export class MemoryStore implements HomeStore {
     return this.#ready.size
   }
 
+  async countHeld(): Promise<number> {
+    return this.#leases.size
+  }
+
   async peek(max: number): Promise<LeasedMessage[]> {
     const entries = this.#pop(max)
     for (const entry of entries) this.#ready.add({ order: entry.offset, entry })

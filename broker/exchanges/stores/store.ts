@@ -34,6 +34,8 @@ export interface HomeStore extends Store {
   /** True if the queue is known to have no messages, not even leased ones. */
   readonly isDrained: boolean
   countReady(): Promise<number>
+  /** Counts the leased messages, and those that wait for their dead letter. */
+  countHeld(): Promise<number>
   /** The first ready messages. */
   peek(max: number): Promise<LeasedMessage[]>
   /** Requeues the messages of the workers that `isGone` selects. */

@@ -35,7 +35,9 @@ export interface QueueHomeRequest {
   /** Requeues the messages of the nodes that are not running in this metadata version. */
   { $case: "recover"; value: number } | //
   /** Counts the ready messages, and the records that replication or a transaction still hides. */
-  { $case: "remaining"; value: boolean } | undefined;
+  { $case: "remaining"; value: boolean } | //
+  /** Returns when the consumers that are leaving the node have left an auto-delete queue. Any node serves this call. */
+  { $case: "departures"; value: boolean } | undefined;
 }
 
 /** The result of CallQueueHome. */
@@ -246,6 +248,9 @@ export const QueueHomeRequest: MessageFns<QueueHomeRequest> = {
       case "remaining":
         writer.uint32(80).bool(message.call.value);
         break;
+      case "departures":
+        writer.uint32(120).bool(message.call.value);
+        break;
     }
     return writer;
   },
@@ -341,6 +346,14 @@ export const QueueHomeRequest: MessageFns<QueueHomeRequest> = {
             }
 
             message.call = { $case: "remaining", value: reader.bool() };
+            continue;
+          }
+          case 15: {
+            if (tag !== 120) {
+              break;
+            }
+
+            message.call = { $case: "departures", value: reader.bool() };
             continue;
           }
         }
