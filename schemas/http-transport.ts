@@ -27,7 +27,8 @@ export function httpTransport({ url, headers: given = {}, timeoutMs = 30_000 }: 
     try {
       const signal = AbortSignal.timeout(timeoutMs)
       const response = await fetch(base + path, { method, headers, body: body === '' ? null : body, redirect: 'error', signal })
-      return { status: response.status, body: await readBody(response) }
+      const retryAfterMs = Number(response.headers.get('retry-after')) * 1000
+      return { status: response.status, body: await readBody(response), ...(retryAfterMs > 0 && { retryAfterMs }) }
     } catch (cause) {
       throw new TidemarkError('REGISTRY_UNAVAILABLE', `the request to the schema registry at ${base} failed: ${reasonOf(cause)}`, { cause })
     }

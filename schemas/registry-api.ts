@@ -13,6 +13,8 @@ export interface RegistryResponse {
   /** The HTTP status. The body of an error is `{ error_code, message }`. */
   readonly status: number
   readonly body: string
+  /** The delay that an external registry asks for before a retry. */
+  readonly retryAfterMs?: number
 }
 
 /** Sends a request to a registry. Rejects if there is no response. */

@@ -20,17 +20,22 @@ interface Config {
 /** The errors that concern one schema or setting. Any other error ends the import. */
 const REFUSALS: ReadonlySet<ErrorCode> = new Set(['INVALID_SCHEMA', 'INVALID_REQUEST'])
 
+/** No registry caps a list of versions below this length, so a shorter one needs no request for a next page. */
+const PAGE_LENGTH_MIN = 10
+
+/** Apicurio Registry 2 cuts its list of subjects at this length by default, and has no further pages. */
+const UNPAGED_SUBJECTS_MAX = 1000
+
 export async function importRegistry(
   source: RegistryClient,
   target: RegistryClient,
   ignoresRules: boolean,
   onProgress: (text: string) => void = () => {},
 ): Promise<ImportResult> {
-  const { stored, configs } = await readRegistry(source, onProgress).catch((cause: unknown) => {
+  const { stored, configs, failures } = await readRegistry(source, onProgress).catch((cause: unknown) => {
     const { code, message } = TidemarkError.from(cause)
     throw new TidemarkError(code, `cannot read the source registry: ${message}`, { cause })
   })
-  const failures: string[] = []
   const attempt = async (name: string, request: Promise<unknown>): Promise<boolean> => {
     try {
       await request
@@ -63,10 +68,28 @@ function nameOf({ subject, version, id }: SubjectVersion): string {
   return `${subject} version ${version} (id ${id})`
 }
 
+/**
+ * Reads all pages of a list, because registries cap their responses without saying so. `path` has a query. A registry that ignores `offset`
+ * repeats the first page.
+ */
+async function readList<Item>(read: (path: string) => Promise<Item[] | undefined>, path: string, pageLengthMin: number) {
+  const items = new Set<Item>()
+  for (let offset = 0; ;) {
+    const page = (await read(offset === 0 ? path : `${path}&offset=${offset}`)) ?? []
+    if (!Array.isArray(page)) throw new TidemarkError('REGISTRY_UNAVAILABLE', `the response to GET ${path.split('?')[0]} is not a list`)
+    const known = items.size
+    for (const item of page) items.add(item)
+    if (items.size === known || page.length < pageLengthMin) return { items: [...items], isPaged: page.length !== offset }
+    offset += page.length
+  }
+}
+
 /** Returns the versions by subject, and the settings by path. */
 async function readRegistry(source: RegistryClient, onProgress: (text: string) => void) {
-  const subjects = await source.call<string[]>('GET', '/subjects?deleted=true')
-  if (!Array.isArray(subjects)) throw new TidemarkError('REGISTRY_UNAVAILABLE', 'the response to GET /subjects is not a list')
+  const { items: subjects, isPaged } = await readList((path) => source.call<string[]>('GET', path), '/subjects?deleted=true', 1)
+  const failures: string[] = []
+  if (!isPaged && subjects.length === UNPAGED_SUBJECTS_MAX)
+    failures.push(`any further subjects: the source lists exactly ${subjects.length} and has no pages; raise its limit, or add a subject`)
   const stored = new Map<string, readonly SubjectVersion[]>()
   const configs = new Map([['/config', await source.find<Config>('GET', '/config')]])
   await mapConcurrently(subjects, 4, async (subject) => {
@@ -75,14 +98,15 @@ async function readRegistry(source: RegistryClient, onProgress: (text: string) =
     const path = `/config/${encodeURIComponent(subject)}`
     configs.set(path, await source.find<Config>('GET', path))
   })
-  return { stored, configs }
+  return { stored, configs, failures }
 }
 
 async function readVersions(source: RegistryClient, subject: string): Promise<SubjectVersion[]> {
   const path = `${subjectPath(subject)}/versions`
+  const list = async (deleted: boolean): Promise<number[]> =>
+    (await readList((page) => source.find<number[]>('GET', page), `${path}?deleted=${deleted}`, PAGE_LENGTH_MIN)).items
   // In this order, a version that is registered meanwhile is not mistaken for a deleted one.
-  const all = (await source.find<number[]>('GET', `${path}?deleted=true`)) ?? []
-  const live = new Set(await source.find<number[]>('GET', path))
+  const [all, live] = [await list(true), new Set(await list(false))]
   const versions: SubjectVersion[] = []
   for (const version of all.sort((a, b) => a - b))
     versions.push({ ...(await source.call<SubjectVersion>('GET', `${path}/${version}?deleted=true`)), deleted: !live.has(version) })

@@ -1,4 +1,5 @@
 /** `tidemark schema …`: manage the schema registry. */
+import { setTimeout } from 'node:timers/promises'
 import { type Command, Option } from 'commander'
 import { elementSources, memberSources } from '../../protocol/json/json-source.ts'
 import { nearestName } from '../../protocol/nearest-name.ts'
@@ -13,6 +14,7 @@ import { collect, durationOf, plural, wholeNumber } from '../terminal/arguments.
 import { EXIT } from '../terminal/exit-codes.ts'
 import { note, printOne, printRows, type Row, write } from '../terminal/output.ts'
 import { readSchemaFile, type SchemaFileFlags } from './schema-file.ts'
+import { withinRateLimit } from '../../schemas/rate-limit.ts'
 import { importRegistry } from '../../schemas/registry-import.ts'
 import { findSubjects } from '../../schemas/topic-subjects.ts'
 import { startStatusLine } from '../terminal/progress.ts'
@@ -59,7 +61,7 @@ export function addSchema(program: Command): void {
 }
 
 function external(url: string, { timeout }: Options): RegistryClient {
-  return new RegistryClient(httpTransport({ url, timeoutMs: durationOf(timeout, '--timeout') }))
+  return new RegistryClient(withinRateLimit(httpTransport({ url, timeoutMs: durationOf(timeout, '--timeout') }), setTimeout))
 }
 
 async function withRegistry<Result>(options: Options, work: (registry: RegistryClient) => Promise<Result>): Promise<Result> {

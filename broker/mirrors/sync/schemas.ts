@@ -1,16 +1,23 @@
 /** Imports the source's schema registry, with its ids. */
-import { cancelled, untilAborted } from '../../../protocol/retry.ts'
+import { cancelled, sleep, untilAborted } from '../../../protocol/retry.ts'
 import { httpTransport } from '../../../schemas/http-transport.ts'
+import { withinRateLimit } from '../../../schemas/rate-limit.ts'
 import type { RegistryTransport } from '../../../schemas/registry-api.ts'
 import { RegistryClient } from '../../../schemas/registry-client.ts'
 import { importRegistry } from '../../../schemas/registry-import.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import { callRegistry } from '../../schemas/operations/registry.ts'
 import type { Link, MirrorWarning } from '../services.ts'
+import type { Source } from '../source.ts'
 
-export function sourceRegistry({ mirror, signal }: Link): RegistryClient | undefined {
+/** A session keeps its client, so that only its first import runs into the registry's rate limit. */
+const clients = new WeakMap<Source, RegistryClient>()
+
+export function sourceRegistry({ broker, mirror, source, signal }: Link): RegistryClient | undefined {
   const url = mirror.settings?.schemaRegistry
-  return url ? clientOf(httpTransport({ url }), signal) : undefined
+  if (!url) return undefined
+  const wait = (ms: number): Promise<void> => sleep(ms, broker.runtime.timers, signal)
+  return clients.getOrInsertComputed(source, () => clientOf(withinRateLimit(httpTransport({ url }), wait), signal))
 }
 
 export async function syncSchemas(link: Link): Promise<MirrorWarning[]> {
