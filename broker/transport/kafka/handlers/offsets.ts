@@ -12,9 +12,8 @@ const SPECIAL_TIMESTAMPS: ReadonlyMap<number, { readonly since: number; readonly
   [-1, { since: 0, target: { kind: 'latest' } }],
   [-2, { since: 0, target: { kind: 'earliest' } }],
   [-3, { since: 7, target: { kind: 'max-timestamp' } }],
-  // The earliest local offset. Without tiered storage, this is the earliest offset.
-  [-4, { since: 8, target: { kind: 'earliest' } }],
-  // The latest tiered offset. There is no tiered storage.
+  [-4, { since: 8, target: { kind: 'earliest', isLocal: true } }],
+  // The latest tiered offset, which is not reported.
   [-5, { since: 9, target: undefined }],
 ])
 

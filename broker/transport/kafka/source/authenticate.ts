@@ -12,27 +12,31 @@ import {
 import type { Random } from '../../../../runtime/runtime.ts'
 import { type MirrorSource, sourceError } from '../../../mirrors/source.ts'
 import { SASL_AUTHENTICATE, SASL_HANDSHAKE } from '../schemas/metadata.ts'
-import type { SourceConnection } from './connection.ts'
+import type { SaslChannel } from './connection.ts'
 
 type Exchange = (message: string) => Promise<string>
 
-export async function authenticate(connection: SourceConnection, source: MirrorSource, random: Random): Promise<void> {
+/** Returns the lifetime of the session in milliseconds, or 0 if it does not expire. */
+export async function authenticate(connection: SaslChannel, source: MirrorSource, random: Random): Promise<number> {
   const { mechanism, user, password } = source
-  if (mechanism === '') return
+  if (mechanism === '') return 0
   const { errorCode, mechanisms } = await connection.call(SASL_HANDSHAKE, [1, 1], { mechanism })
   if (errorCode !== 0)
     throw sourceError(
       `${connection.name} does not accept SASL/${mechanism}; it offers ${mechanisms.join(', ').slice(0, 200) || 'no mechanism'}`,
     )
+  let lifetimeMs = 0
   const exchange: Exchange = async (message) => {
     const response = await connection.call(SASL_AUTHENTICATE, [0, 2], { authBytes: Buffer.from(message) })
     // The broker's error message is omitted, because it may quote the request.
     if (response.errorCode !== 0)
       throw sourceError(`authentication as ${user} at ${connection.name} failed: check the user and the password`)
+    lifetimeMs = response.sessionLifetimeMs
     return response.authBytes.toString()
   }
   if (isScramMechanism(mechanism)) await scram(exchange, mechanism, source, random.bytes(18).toString('hex'))
   else await exchange(`\0${user}\0${password}`)
+  return lifetimeMs
 }
 
 async function scram(exchange: Exchange, mechanism: ScramMechanism, { user, password }: MirrorSource, clientNonce: string): Promise<void> {

@@ -1,4 +1,4 @@
-/** A client connection to a Kafka broker: framing, version negotiation and timeouts. Any failure closes it and rejects all requests. */
+/** A client connection to a Kafka broker: framing, versions, timeouts and the SASL session. Any failure closes it and rejects all requests. */
 import { formatAddress } from '../../../../protocol/addresses.ts'
 import { ERRORS, type TidemarkError } from '../../../../protocol/errors.ts'
 import { FrameReader } from '../../../../protocol/grpc/frame-reader.ts'
@@ -33,6 +33,13 @@ const ELEMENTS_MAX = 2_000_000
 /** A connection fails when a request is pending and nothing has arrived for a whole period. */
 const SILENCE_MS = 10_000
 
+/** Kafka closes a connection that authenticates twice within a second. */
+const RENEWAL_MIN_MS = 1100
+const RENEWAL_MAX_MS = 86_400_000
+
+/** Sends the requests of an authentication, ahead of those that wait for it. */
+export type SaslChannel = Pick<SourceConnection, 'name' | 'call'>
+
 interface Pending {
   readonly correlationId: number
   read(reader: WireReader): void
@@ -44,15 +51,22 @@ export class SourceConnection {
   readonly #socket: ReturnType<DialSource>
   readonly #frames = new FrameReader({ headerBytes: 4, lengthIn: (bytes) => this.#checkedLength(bytes.readInt32BE()), hasRoom: () => true })
   readonly #pending: Pending[] = []
+  readonly #timers: Timers
   readonly #watchdog: Timer
   readonly #onClose: () => void
   #versions: Message<typeof API_VERSIONS.response>['apiKeys'] | undefined
   #correlationId = 0
   #isSilent = false
   #failure: TidemarkError | undefined
+  #sessionTimer: Timer | undefined
+  /** Set while the session is due for renewal. */
+  #renew: (() => Promise<void>) | undefined
+  /** The renewal in progress. No other request may be sent between its steps. */
+  #renewal: Promise<void> | undefined
 
   constructor(address: Address, dial: DialSource, timers: Timers, onClose: () => void) {
     this.name = formatAddress(address.host, address.port)
+    this.#timers = timers
     this.#onClose = onClose
     this.#socket = dial(address, { received: (chunk) => this.#receive(chunk), closed: (reason) => this.close(reason) })
     this.#watchdog = timers.every(SILENCE_MS, () => {
@@ -62,7 +76,7 @@ export class SourceConnection {
   }
 
   get isIdle(): boolean {
-    return this.#pending.length === 0
+    return this.#pending.length === 0 && this.#renewal === undefined
   }
 
   async negotiate(): Promise<void> {
@@ -71,8 +85,37 @@ export class SourceConnection {
     this.#versions = apiKeys
   }
 
-  /** Sends the request in the highest version from `min` to `max` that the broker supports. */
+  /**
+   * Runs `authenticate`, which returns the lifetime of the session, and runs it again before the first request in the second half of that
+   * time (KIP-368). The connection stays open, and so the fetch positions stay valid.
+   */
+  async startSession(authenticate: (channel: SaslChannel) => Promise<number>): Promise<void> {
+    const lifetimeMs = await authenticate({ name: this.name, call: (...args) => this.#call(...args) })
+    if (lifetimeMs <= 0 || this.#failure !== undefined) return
+    this.#sessionTimer = this.#timers.after(Math.min(RENEWAL_MAX_MS, Math.max(RENEWAL_MIN_MS, lifetimeMs / 2)), () => {
+      this.#renew = () => this.startSession(authenticate)
+    })
+  }
+
+  supports({ key }: Schema, version: number): boolean {
+    return this.#versions?.some(({ apiKey, maxVersion }) => apiKey === key && maxVersion >= version) === true
+  }
+
+  /** Sends the request in the highest of `versions` that the broker supports. */
   async call<const S extends Schema>(
+    schema: S,
+    versions: readonly [min: number, max: number],
+    request: Draft<S['request']>,
+  ): Promise<Message<S['response']>> {
+    this.#renewal ??= this.#renew?.()
+      .catch((error: unknown) => this.close(thrownMessage(error)))
+      .finally(() => (this.#renewal = undefined))
+    this.#renew = undefined
+    if (this.#renewal !== undefined) await this.#renewal
+    return this.#call(schema, versions, request)
+  }
+
+  async #call<const S extends Schema>(
     schema: S,
     [min, max]: readonly [number, number],
     request: Draft<S['request']>,
@@ -89,6 +132,7 @@ export class SourceConnection {
     if (this.#failure !== undefined) return
     this.#failure = sourceError(`the connection to the source broker ${this.name} failed: ${reason}`)
     this.#watchdog.cancel()
+    this.#sessionTimer?.cancel()
     this.#socket.destroy()
     this.#onClose()
     for (const { reject } of this.#pending.splice(0)) reject(this.#failure)

@@ -16,6 +16,9 @@ const SOURCE_FETCH = {
 } as const
 
 const CONSUMER = -1
+/** The timestamps that ListOffsets takes for positions. `local` is the first offset that is not only in tiered storage. */
+const TIMESTAMPS = { end: -1, stable: -1, start: -2, local: -4 } as const
+const LOCAL_START_SINCE = 8
 const PARTITION_BYTES_MAX = 4 * 1024 * 1024
 const PARTITIONS_PER_PACING_MS = 10
 const PACING_MAX_MS = 400
@@ -30,9 +33,16 @@ export class KafkaBroker implements SourceBroker {
     this.#connection = connection
   }
 
-  async offsets(partitions: readonly SourcePartition[], which: 'start' | 'stable' | 'end'): Promise<SourceOffset[]> {
-    const timestamp = which === 'start' ? -2 : -1
-    const { topics } = await this.#connection.call(LIST_OFFSETS, [5, 7], {
+  offsets(partitions: readonly SourcePartition[], which: 'start' | 'stable' | 'end'): Promise<SourceOffset[]> {
+    return this.#listOffsets(partitions, which)
+  }
+
+  async #listOffsets(
+    partitions: readonly (TopicPartition & { readonly epoch?: number })[],
+    which: keyof typeof TIMESTAMPS,
+  ): Promise<SourceOffset[]> {
+    const timestamp = TIMESTAMPS[which]
+    const { topics } = await this.#connection.call(LIST_OFFSETS, [4, LOCAL_START_SINCE], {
       replicaId: CONSUMER,
       isolationLevel: which === 'stable' ? 1 : 0,
       timeoutMs: 0,
@@ -100,6 +110,7 @@ export class KafkaBroker implements SourceBroker {
     return { throttleMs, partitions: results.length === 0 && throttleTimeMs > 0 ? [] : inOrder(partitions, results) }
   }
 
+  /** A broker reports the size of its own files, so that of a partition with records only in tiered storage is unknown. */
   async sizes(partitions: readonly TopicPartition[]): Promise<(number | undefined)[]> {
     const { results } = await this.#connection.call(DESCRIBE_LOG_DIRS, [1, 4], {
       topics: byTopic(partitions, ({ partition }) => partition),
@@ -109,7 +120,17 @@ export class KafkaBroker implements SourceBroker {
       .flatMap(({ name, partitions: found }) =>
         found.map((one) => ({ topic: name, partition: one.partitionIndex, bytes: one.partitionSize })),
       )
-    return inOrder(partitions, sizes).map((one) => ('bytes' in one ? Math.max(0, one.bytes) : undefined))
+    const locals = this.#connection.supports(LIST_OFFSETS, LOCAL_START_SINCE) ? await this.#listOffsets(partitions, 'local') : []
+    const [starts, ends] = [await this.#listOffsets(partitions, 'start'), await this.#listOffsets(partitions, 'end')]
+    // Redpanda lists tiered storage as another directory. The largest size is the last one, which `inOrder` keeps.
+    return inOrder(
+      partitions,
+      sizes.toSorted((a, b) => a.bytes - b.bytes),
+    ).map((one, at) => {
+      const [start = -1, local = -1, end = -1] = [starts, locals, ends].map((offsets) => offsets[at]?.offset)
+      // An older broker does not report the local start offset, but its files are empty once all records are tiered.
+      return !('bytes' in one) || local > start || (one.bytes <= 0 && end > start) ? undefined : Math.max(0, one.bytes)
+    })
   }
 
   async groups(): ReturnType<SourceBroker['groups']> {

@@ -2,6 +2,7 @@
 import type { Acl } from '../../../../controller/metadata/access.ts'
 import { formatAddress, splitAddress } from '../../../../protocol/addresses.ts'
 import { waitAtMost } from '../../../../protocol/retry.ts'
+import { LONG_MAX } from '../../../../protocol/settings/java-values.ts'
 import { chunksOf } from '../../../../runtime/turns.ts'
 import {
   type Source,
@@ -35,6 +36,14 @@ const DESCRIPTIONS_PER_BROKER = 30
 /** How long an unresponsive address delays the attempt on the next one. */
 const NEXT_ADDRESS_MS = 2000
 
+/** The values with which Redpanda turns a setting off, which Kafka does not accept, and their equivalents in Kafka. */
+const REDPANDA_VALUES: ReadonlyMap<string, string> = new Map([
+  ['delete.retention.ms=-1', LONG_MAX],
+  ['segment.ms=-1', LONG_MAX],
+  ['min.cleanable.dirty.ratio=-1', '0'],
+  ['cleanup.policy=none', ''],
+])
+
 /** Tests can replace the network with `dial`. */
 export function kafkaSource(options: SourceOptions, dial: DialSource = tcpDial(options.source)): Source {
   return new KafkaSource(options, dial)
@@ -65,7 +74,7 @@ class KafkaSource implements Source {
       }
     }
     const request = { topics: null, allowAutoTopicCreation: false }
-    const { clusterId, brokers, topics } = await (await this.#share('any')).call(METADATA, [8, 12], request)
+    const { clusterId, brokers, topics } = await (await this.#share('any')).call(METADATA, [7, 12], request)
     if (brokers.length === 0 || brokers.length > BROKERS_MAX) throw sourceError(`the source lists ${brokers.length} brokers`)
     this.#addresses = new Map(brokers.map((broker) => [broker.nodeId, broker]))
     const described = topics.filter(({ isInternal, partitions }) => !isInternal && partitions.length > 0).map(topicOf)
@@ -91,7 +100,9 @@ class KafkaSource implements Source {
       const { results } = await (await this.#share('any')).call(DESCRIBE_CONFIGS, [1, 4], { resources })
       for (const { resourceName, errorCode, configs } of results) {
         const values = Object.fromEntries(
-          configs.flatMap(({ name, value }) => (value === null ? [] : [[name, fromKafkaValue(name, value)]])),
+          configs.flatMap(({ name, value }) =>
+            value === null ? [] : [[name, fromKafkaValue(name, REDPANDA_VALUES.get(`${name}=${value}`) ?? value)]],
+          ),
         )
         settings.set(resourceName, { values, error: errorNameOf(errorCode) })
       }
@@ -190,8 +201,8 @@ class KafkaSource implements Source {
     this.#connections.add(connection)
     try {
       await connection.negotiate()
-      await authenticate(connection, source, runtime.random)
-      const clusterId = (await connection.call(METADATA, [8, 12], { topics: [], allowAutoTopicCreation: false })).clusterId ?? ''
+      await connection.startSession((channel) => authenticate(channel, source, runtime.random))
+      const clusterId = (await connection.call(METADATA, [7, 12], { topics: [], allowAutoTopicCreation: false })).clusterId ?? ''
       if (expected !== undefined && clusterId !== expected)
         throw sourceError(
           `${connection.name} belongs to cluster ${clusterId}, but the source of the mirror is cluster ${expected}; ` +
