@@ -20,7 +20,7 @@ const WILDCARD_PRINCIPAL = 'User:*'
 const ANY = '*'
 
 /** Maps an operation to the operations that imply it. For example, a rule that allows `read` also allows `describe`. */
-const IMPLIED_BY: Partial<Readonly<Record<AclOperation, readonly string[]>>> = {
+export const IMPLIED_BY: Partial<Readonly<Record<AclOperation, readonly string[]>>> = {
   describe: ['read', 'write', 'delete', 'alter'],
   'describe-configs': ['alter-configs'],
 }

@@ -12,7 +12,7 @@ import type { CreateMirrorResponse, Link } from './services.ts'
 import { selector } from './settings.ts'
 import { atLeaders, readOffsets, type SourceTopic } from './source.ts'
 import { perCause } from './summaries.ts'
-import { readAccess } from './sync/access.ts'
+import { describeUncopiedAccess } from './sync/access.ts'
 import { listSourceGroups } from './sync/groups.ts'
 import { sourceRegistry } from './sync/schemas.ts'
 import { changedSettings, nameConflicts, selectedTopics } from './sync/topics.ts'
@@ -146,7 +146,7 @@ async function planAccess(link: Link, plan: Plan): Promise<void> {
   const known = new Set([...local, ...broker.config.auth.admins, '*', 'ANONYMOUS'])
   const named = acls.flatMap(({ principal }) => /^User:(.+)/.exec(principal)?.[1] ?? [])
   plan.usersToCreate = [...new Set([...users, ...named])].filter((user) => !known.has(user)).sort()
-  plan.warnings = plan.warnings.concat((await readAccess(link)).skipped)
+  plan.warnings = plan.warnings.concat(await describeUncopiedAccess(link))
 }
 
 async function planSchemas(link: Link): Promise<void> {

@@ -1,24 +1,30 @@
 /** Copies ACLs and quotas, including their removal. Entries that the mirror has not created are never changed. */
-import { type AccessEntry, accessKey, isSameEntry } from '../../../controller/metadata/access.ts'
+import { enableFeature } from '../../../controller/enable-feature.ts'
+import { type AccessEntry, type Acl, accessKey, isSameEntry } from '../../../controller/metadata/access.ts'
 import { chunksOf } from '../../../runtime/turns.ts'
-import { validationError } from '../../access/acl-validation.ts'
+import { matchesAsText } from '../../access/acl-hosts.ts'
 import { storeEntries } from '../../access/operations/store-entries.ts'
 import { accessOfOwner } from '../../access/owner-access.ts'
 import { QUOTA_KEYS } from '../../access/quotas.ts'
 import { retryOnConflict } from '../../membership/retry-on-conflict.ts'
 import { nodeContext } from '../../records/node-context.ts'
 import { alterMirror, type Link, type MirrorWarning } from '../services.ts'
+import { selectAcls } from './acl-selection.ts'
 
-/** Returns the entries to copy, and descriptions of those that cannot be copied. */
-export async function readAccess({ source, mirror }: Link): Promise<{ entries: AccessEntry[]; skipped: string[] }> {
+const WARNINGS_MAX = 10
+
+async function readAcls({ source, mirror }: Link): Promise<Acl[]> {
+  return mirror.settings?.acls ? source.acls() : []
+}
+
+/** Describes the ACLs and quotas that the mirror does not copy. */
+export async function describeUncopiedAccess(link: Link): Promise<string[]> {
+  const { withheld, skipped } = selectAcls(await readAcls(link), link.broker.view.image)
+  return [...withheld, ...skipped, ...(await readQuotas(link)).skipped]
+}
+
+async function readQuotas({ source, mirror }: Link): Promise<{ entries: AccessEntry[]; skipped: string[] }> {
   const [entries, skipped] = [[] as AccessEntry[], [] as string[]]
-  for (const acl of mirror.settings?.acls ? await source.acls() : []) {
-    // Otherwise whoever controls the source could administer this cluster, or lock out its administrators.
-    const isAdministrative = acl.resourceType === 'cluster' && ['all', 'alter', 'alter-configs', 'cluster-action'].includes(acl.operation)
-    const problem = isAdministrative ? `${acl.operation} on the cluster must be granted by hand` : validationError(acl)?.message
-    if (problem === undefined) entries.push({ $case: 'acl', value: acl })
-    else skipped.push(`an ACL of ${acl.principal} is not copied: ${problem}`)
-  }
   for (const { user, clientId, limits: all } of mirror.settings?.quotas ? await source.quotas() : []) {
     const limits: Record<string, number> = {}
     for (const [key, value] of Object.entries(all).sort(([a], [b]) => (a < b ? -1 : 1))) {
@@ -31,12 +37,18 @@ export async function readAccess({ source, mirror }: Link): Promise<{ entries: A
   return { entries, skipped }
 }
 
+/** Warns about allow ACLs that are withheld, because applications would lack them after the promotion. */
 export async function syncAccess(link: Link): Promise<MirrorWarning[]> {
   const { broker, mirror, signal } = link
   const { acls, quotas } = mirror.settings ?? {}
   if (mirror.promoted || !(acls || quotas)) return []
-  const wanted = new Map((await readAccess(link)).entries.map((entry) => [accessKey(entry), entry]))
+  const [sourceAcls, { entries }] = [await readAcls(link), await readQuotas(link)]
   await broker.catchUp.requireSync()
+  const { copied, withheld } = selectAcls(sourceAcls, broker.view.image)
+  const wanted = new Map(
+    [...copied.map((value) => ({ $case: 'acl', value }) as const), ...entries].map((entry) => [accessKey(entry), entry]),
+  )
+  if (copied.some(({ host }) => !matchesAsText(host))) await enableFeature(broker, 'acl-networks', signal)
   const { access, mirrors } = broker.view.image
   const owned = new Set(mirrors.get(mirror.name)?.accessKeys)
   const changed = [...wanted].filter(([key, entry]) => !access.has(key) || (owned.has(key) && !isSameEntry(entry, access.get(key))))
@@ -54,7 +66,9 @@ export async function syncAccess(link: Link): Promise<MirrorWarning[]> {
   const context = nodeContext(broker, 'mirror', { access: accessOfOwner(broker.guard, mirror), signal })
   for (const chunk of chunksOf(records, 2000)) await storeEntries(context, broker, chunk)
   await changeKeys(link, (keys) => keys.filter((key) => !obsolete.has(key)))
-  return []
+  // The allow ACLs that were just removed are missing too.
+  const missing = obsolete.size === 0 ? withheld : selectAcls(sourceAcls, broker.view.image).withheld
+  return missing.slice(0, WARNINGS_MAX).map((message) => ({ topic: '', message }))
 }
 
 function changeKeys({ broker, mirror }: Link, change: (keys: readonly string[]) => string[]): Promise<void> {
