@@ -100,6 +100,7 @@ export class KafkaBroker implements SourceBroker {
         error: errorNameOf(one.errorCode),
         startOffset: one.logStartOffset,
         endOffset: one.highWatermark,
+        stableOffset: one.lastStableOffset,
         records: one.records ?? NO_RECORDS,
         ...(one.abortedTransactions && { aborted: one.abortedTransactions }),
       })),
