@@ -81,7 +81,7 @@ it('never allows more than the source', () => {
   )
   const allowedBy = (acls: readonly Acl[]): AuthorizationRequest[] => {
     const index = new AclIndex()
-    for (const value of acls) index.apply({ before: undefined, after: { $case: 'acl', value } })
+    for (const value of acls) index.apply({ key: '', before: undefined, after: { $case: 'acl', value } })
     return requests.filter((request) => index.decide(request).isAllowed)
   }
   const property = fc.property(fc.array(acl, { maxLength: 6 }), oneOf(8, 9), (acls, level) => {
