@@ -1,4 +1,4 @@
-/** Validates the batches of a source, and converts them to the form in which they are stored. Records are not decompressed. */
+/** Validates the batches of a source, and converts them to the form in which they are stored. Records are rarely decompressed. */
 import { BATCH_BYTES_MAX } from '../../log/segments/batch-walk.ts'
 import type { OpenTransaction } from '../../log/transactions/transaction-state.ts'
 import { compressionOfNumber } from '../../protocol/compression/compression.ts'
@@ -16,9 +16,9 @@ import {
   isTransactional,
   patchBatch,
   readBatchSize,
+  readProducerId,
   TRANSACTIONAL_BIT,
   updateChecksum,
-  MIRRORED_PRODUCER_ID_MIN,
 } from '../../protocol/records/batch-header.ts'
 import { checkedHeader, readField } from '../../protocol/records/batch-reader.ts'
 import { withoutRecords } from '../../protocol/records/batch-rewrite.ts'
@@ -26,22 +26,33 @@ import { buildMarker, NO_TRANSACTION_NUMBER } from '../../protocol/records/contr
 import { readVarint } from '../../protocol/records/varint.ts'
 import { emptyBatch } from '../partitions/gap-batches.ts'
 import { convertMessage } from './legacy-messages.ts'
-import { replaceProducerId } from './producer-id.ts'
+import { localIdOf, replaceProducerId } from './producer-id.ts'
+import { withValidTimestamps } from './timestamps.ts'
 
-/** Old messages grow when they are converted. The remaining ones are fetched again. */
+/** Batches grow when they are decoded. The remaining ones are fetched again. */
 const CONVERTED_BYTES_MAX = 16 * 1024 * 1024
 
-/** Returns the complete batches in `records`, which it modifies. Throws `CORRUPT_BATCH` or a codec error if one is invalid. */
+/** A filler cannot occupy more offsets. In practice, only a restore of the source leaves a wider gap. */
+export const FILLER_OFFSETS_MAX: number = 2 ** 31 - 1
+
+/** Like `readSourceBatches`, but gives each producer its usual local id, which modifies `records`. */
 export function importBatches(records: Buffer): Buffer[] {
+  const batches = readSourceBatches(records)
+  for (const batch of batches) if (readProducerId(batch) >= 0) replaceProducerId(batch, localIdOf(readProducerId(batch)))
+  return batches
+}
+
+/** Returns the complete batches in `records`, with the source's producer ids. Throws `CORRUPT_BATCH` or a codec error if one is invalid. */
+export function readSourceBatches(records: Buffer): Buffer[] {
   const batches: Buffer[] = []
   for (let at = 0, bytes = 0; records.length - at > AT.magic && bytes < CONVERTED_BYTES_MAX;) {
     const size = readBatchSize(records, at)
     if (size <= AT.magic || size > BATCH_BYTES_MAX) throw corrupt(`has ${size} bytes, at most ${BATCH_BYTES_MAX} are supported`)
     if (size > records.length - at) break
     const stored = records.subarray(at, at + size)
-    const batch = importBatch(stored[AT.magic] === 2 ? stored : convertMessage(stored))
-    batches.push(batch)
-    bytes += batch.length
+    const { batch, decodedBytes } = withValidTimestamps(stored[AT.magic] === 2 ? stored : convertMessage(stored))
+    batches.push(importBatch(batch))
+    bytes += Math.max(batch.length, decodedBytes)
     at += size
   }
   return batches
@@ -55,18 +66,16 @@ function importBatch(batch: Buffer): Buffer {
   if (!hasValidOffsets || !hasValidSize || (isTransactional(attributes) && producerId < 0))
     throw corrupt(`at offset ${baseOffset} has an invalid header`)
   compressionOfNumber(codecOf(attributes))
-  const localId = MIRRORED_PRODUCER_ID_MIN + (producerId % MIRRORED_PRODUCER_ID_MIN)
-  if (producerId >= 0) replaceProducerId(batch, localId)
   // A plain empty batch is kept as it is, because its base timestamp can mark the aborted records of a tidemark source.
   const isPlain = (attributes & (CODEC_MASK | DELETE_HORIZON_BIT | TRANSACTIONAL_BIT | CONTROL_BIT)) === 0
   if (recordCount === 0 && batch.length === BATCH_HEADER_BYTES && isPlain) return batch
   // Kafka's compaction keeps the flags of a batch or marker that it has emptied. Here they would open a transaction.
   if (recordCount === 0 || (isControl(attributes) && !isTransactional(attributes))) return withoutRecords(batch)
-  return isControl(attributes) ? rebuildMarker(batch, header, localId) : batch
+  return isControl(attributes) ? rebuildMarker(batch, header) : batch
 }
 
 /** The log recognizes markers by their fixed layout, which changes when Kafka's compaction adds a delete horizon. */
-function rebuildMarker(batch: Buffer, header: BatchHeader, producerId: number): Buffer {
+function rebuildMarker(batch: Buffer, header: BatchHeader): Buffer {
   const cursor = { buffer: batch, position: BATCH_HEADER_BYTES, end: batch.length }
   // Skip the length, the attributes, and the deltas of the timestamp and the offset.
   for (let field = 0; field < 4; field++) readVarint(cursor)
@@ -75,7 +84,7 @@ function rebuildMarker(batch: Buffer, header: BatchHeader, producerId: number): 
   if ((type !== 0 && type !== 1) || header.lastOffset !== header.baseOffset)
     throw corrupt(`at offset ${header.baseOffset} is an unknown marker`)
   const marker = buildMarker(
-    { producerId, epoch: header.producerEpoch, number: NO_TRANSACTION_NUMBER, committed: type === 1 },
+    { producerId: header.producerId, epoch: header.producerEpoch, number: NO_TRANSACTION_NUMBER, committed: type === 1 },
     Math.max(0, header.maxTimestamp),
   )
   patchBatch(marker, 0, header.baseOffset, header.leaderEpoch)
@@ -84,16 +93,15 @@ function rebuildMarker(batch: Buffer, header: BatchHeader, producerId: number): 
 
 /** Returns an empty batch that occupies the offsets from `from` up to `endOffset`. */
 export function fillerBatch(from: number, endOffset: number): Buffer {
-  if (endOffset - from >= 2 ** 31) throw corrupt(`at offset ${endOffset} follows a gap that is too wide for an open transaction`)
   const batch = emptyBatch(from, 0)
   batch.writeInt32BE(endOffset - from - 1, AT.lastOffsetDelta)
   updateChecksum(batch, 0)
   return batch
 }
 
-/** Returns a marker at `offset` that aborts the transaction. */
-export function abortMarker({ producerId, epoch }: OpenTransaction, offset: number): Buffer {
-  const marker = buildMarker({ producerId, epoch, number: NO_TRANSACTION_NUMBER, committed: false }, 0)
+/** Returns a marker at `offset` that ends the transaction. */
+export function markerAt(offset: number, { producerId, epoch }: OpenTransaction, committed: boolean, timestampMs: number): Buffer {
+  const marker = buildMarker({ producerId, epoch, number: NO_TRANSACTION_NUMBER, committed }, timestampMs)
   patchBatch(marker, 0, offset, -1)
   return marker
 }

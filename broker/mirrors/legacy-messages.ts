@@ -22,6 +22,7 @@ import {
   readBatchSize,
   readRoundedInt64,
   stampAppendTime,
+  TIMESTAMP_MAX,
   updateChecksum,
   writeBatchHeader,
 } from '../../protocol/records/batch-header.ts'
@@ -30,7 +31,7 @@ import { varintSize, writeVarint } from '../../protocol/records/varint.ts'
 interface LegacyMessage {
   readonly offset: number
   readonly attributes: number
-  /** -1 in format 0. */
+  /** -1 in format 0, and if it is out of range. */
   readonly timestampMs: number
   readonly key: Buffer | null
   readonly value: Buffer | null
@@ -72,8 +73,8 @@ function unwrap({ attributes, value }: LegacyMessage, isFormat0: boolean): Legac
 function readMessage(bytes: Buffer): LegacyMessage {
   const magic = bytes[AT.magic] as number
   if (bytes.length < MESSAGE_BYTES_MIN || magic > 1 || crc32(bytes.subarray(AT.magic)) !== bytes.readUInt32BE(12)) throw corrupt()
-  const timestampMs = magic === 0 ? -1 : readRoundedInt64(bytes, 18)
-  if (Math.abs(timestampMs) >= 2 ** 51) throw corrupt()
+  const stored = magic === 0 ? -1 : readRoundedInt64(bytes, 18)
+  const timestampMs = stored >= 0 && stored <= TIMESTAMP_MAX ? stored : -1
   let at = magic === 0 ? 18 : 26
   const field = (): Buffer | null => {
     if (at + 4 > bytes.length) throw corrupt()

@@ -5,10 +5,13 @@
 import { checkpointOf, isCopying, type MirrorCheckpoint, type TopicMirror } from '../../controller/metadata/mirror-state.ts'
 import { effectiveConfig } from '../../controller/metadata/topic-defaults.ts'
 import { readBaseOffset, readLastOffset, readMaxTimestamp, readRecordCount } from '../../protocol/records/batch-header.ts'
+import { withoutRecords } from '../../protocol/records/batch-rewrite.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
+import { isPlaceholder } from '../partitions/gap-batches.ts'
 import type { Partition } from '../partitions/partition.ts'
-import { abortMarker, fillerBatch, importBatches } from './batches.ts'
+import { FILLER_OFFSETS_MAX, fillerBatch, markerAt, readSourceBatches } from './batches.ts'
 import { type CopiedRange, isHistoryReplaced } from './history-check.ts'
+import { OpenTransactions } from './open-transactions.ts'
 import type { MirrorPartition, MirrorServices } from './services.ts'
 import type { FetchedPartition, SourceCluster, SourcePartition } from './source.ts'
 
@@ -28,7 +31,7 @@ export interface Position extends Omit<CopiedRange, 'startOffset'> {
   offset: number
   /** The local log end offset. If the log rolls back an append, the position is no longer valid. */
   localEnd: number
-  /** False until the end of the copy has been fetched again and compared. */
+  /** False until the starts of the open transactions and the end of the copy have been fetched again, and the end has been compared. */
   isVerified: boolean
 }
 
@@ -51,6 +54,7 @@ export class PartitionCopy {
   awaitedOffset = 0
   readonly #broker: MirrorServices
   readonly #createdMs: number
+  readonly #transactions: OpenTransactions
   #error: string | undefined
   #retryAtMs = 0
   #unsavedBlock: Pick<MirrorCheckpoint, 'blocked' | 'isSkippable'> | undefined
@@ -68,6 +72,7 @@ export class PartitionCopy {
     this.#broker = broker
     this.#createdMs = broker.time.now()
     this.partition = partition
+    this.#transactions = new OpenTransactions(partition)
     this.leaderEpoch = partition.leaderEpoch
     this.#wasComplete = this.saved.wasComplete
     this.#syncedMs = this.saved.sourceEpoch < 0 && this.saved.syncedMs === 0 ? broker.time.now() : this.saved.syncedMs
@@ -102,7 +107,7 @@ export class PartitionCopy {
     const isVerified = this.position?.isVerified === true
     const remaining = Math.max(0, (this.#sourceEnd ?? 0) - Math.max(endOffset, this.#sourceStart))
     const isPaused = this.#broker.view.image.mirrors.get(this.#state?.name ?? '')?.paused
-    const error = blocked || (this.#unsavedBlock?.blocked ?? (isPaused ? 'the mirror is paused' : this.#error))
+    const error = blocked || (this.#unsavedBlock?.blocked ?? (isPaused ? 'the mirror is paused' : (this.#error ?? this.#missingMarker)))
     // A promotion takes a lag of 0 without an error as proof of a complete copy. With an error, it is the last known lag.
     const lag = isVerified || remaining > 0 || (error !== undefined && this.#sourceEnd !== undefined) ? remaining : undefined
     const lagMs = Math.max(0, Math.round(this.#broker.time.now() - this.#syncedMs))
@@ -112,7 +117,14 @@ export class PartitionCopy {
   /** The error, if this leader has been behind for long. The age of its predecessor's checkpoint does not count. */
   get lastingError(): string | undefined {
     const behindMs = this.#broker.time.now() - Math.max(this.#syncedMs, this.#createdMs)
-    return this.isActive && behindMs > FAILING_AFTER_MS ? this.#error : undefined
+    return this.isActive ? ((behindMs > FAILING_AFTER_MS ? this.#error : undefined) ?? this.#missingMarker) : undefined
+  }
+
+  /** Copying continues with this error, because a forced promotion makes the later records readable. */
+  get #missingMarker(): string | undefined {
+    const offset = this.#transactions.unmarkedOffset
+    if (offset === undefined) return undefined
+    return `consumers of the copy stop at offset ${offset}, whose transaction has no marker at the source; if an older tidemark has restored the source, upgrade it and ${RECOPY}`
   }
 
   /** The checkpoint to save, if it differs enough from the saved one. */
@@ -171,16 +183,18 @@ export class PartitionCopy {
     this.#sourceEnd = endOffset
     // Nothing can be compared if one of the clusters has deleted all copied records.
     const isVerified = Math.max(startOffset, this.partition.records.logStartOffset) >= localEnd
-    this.position = { ...target, isVerified, offset: isVerified ? Math.max(localEnd, startOffset) : localEnd - 1 }
+    const offset = isVerified ? Math.max(localEnd, startOffset) : (this.#transactions.nextUnidentified(startOffset) ?? localEnd - 1)
+    this.position = { ...target, isVerified, offset }
   }
 
   /** Appends the response to a fetch that was sent at `sentMs` (cluster time). */
   async accept(position: Position, fetched: FetchedPartition, sentMs: number): Promise<void> {
     const { partition } = this
-    let batches = importBatches(fetched.records)
+    let batches = readSourceBatches(fetched.records)
     const { isVerified, localEnd } = position
-    if (!isVerified && batches.length === 0) return
-    const isReplaced = !isVerified && (await isHistoryReplaced(partition, { ...position, startOffset: fetched.startOffset }, batches))
+    if (!isVerified && !this.#reread(position, batches)) return
+    const range = { ...position, startOffset: fetched.startOffset }
+    const isReplaced = !isVerified && (await isHistoryReplaced(partition, range, batches))
     if (this.position !== position || !this.isActive) return
     if (partition.log.logEndOffset !== localEnd) return this.fail('a write to the local log has failed')
     batches = batches.filter((batch) => readLastOffset(batch) >= localEnd)
@@ -192,7 +206,12 @@ export class PartitionCopy {
     this.#checkGoal()
     const isLate =
       localEnd > 0 && isCompacted(partition.config) && this.#broker.time.now() - this.#syncedMs > partition.config.deleteRetentionMs
-    for (const batch of batches) if (!this.#append(batch, isLate)) return
+    for (const batch of batches) {
+      const isAfterRestore = readBaseOffset(batch) - partition.log.logEndOffset > FILLER_OFFSETS_MAX
+      if (isAfterRestore && !(await this.#endTransactions(position, range))) return
+      if (!this.#append(batch, isLate)) return
+    }
+    this.#transactions.noteOffsets(fetched)
     if (batches.length > 0) this.servedAtMs = this.#broker.runtime.clock.monotonic()
     this.awaitedOffset = localEnd
     this.#error = undefined
@@ -213,6 +232,30 @@ export class PartitionCopy {
       retentionMs > 0 ? await records.offsetForTimestamp(Math.max(0, this.#broker.time.now() - retentionMs), highWatermark) : undefined
     const start = Math.min(offset, kept?.offset ?? offset, await this.#broker.retention.neededOffset(this.partition))
     if (this.isActive && start > records.logStartOffset) await records.deleteRecordsBefore(start)
+  }
+
+  /** Takes batches that the copy already has. Returns true if they reach its end, and otherwise advances the position. */
+  #reread(position: Position, batches: readonly Buffer[]): boolean {
+    const last = batches.at(-1)
+    if (last === undefined) return false
+    this.#transactions.identify(batches)
+    const next = Math.max(position.offset, readLastOffset(last)) + 1
+    if (next >= position.localEnd) return true
+    position.offset = this.#transactions.nextUnidentified(next) ?? position.localEnd - 1
+    return false
+  }
+
+  /** Ends the open transactions at the start of a gap that no filler can span. Returns false if copying cannot continue. */
+  async #endTransactions(position: Position, range: CopiedRange): Promise<boolean> {
+    const { partition } = this
+    const from = partition.log.logEndOffset
+    const markers = await this.#transactions.fetchMarkers(range, Math.floor(this.#broker.time.now()))
+    if (this.position !== position || !this.isActive) return false
+    if (partition.log.logEndOffset !== from) this.fail('a write to the local log has failed')
+    else if (markers === undefined)
+      this.#block(`the source has skipped the offsets from ${from}, and the outcome of a transaction may be lost`)
+    else for (const marker of markers) partition.appendMirrored(marker)
+    return this.position === position
   }
 
   /** Decides whether to continue at the source's log start offset, which is beyond the end of the copy. */
@@ -236,17 +279,17 @@ export class PartitionCopy {
     return this.isActive
   }
 
-  /** Prepends to `batches` what the log needs in place of the skipped offsets. Returns false if it has blocked the partition. */
+  /** Aborts the open transactions before skipped offsets, and may add a filler to `batches`. Returns false if it has blocked the partition. */
   #bridgeDeleted({ localEnd, offset }: Position, batches: Buffer[], sourceEnd: number): boolean {
     const next = batches[0] === undefined ? offset : readBaseOffset(batches[0])
     if (next <= localEnd || (batches.length === 0 && offset !== sourceEnd)) return true
     // Only a first copy or a repartition topic can have open transactions here. Their records are deleted, so the outcome is irrelevant.
-    const markers = [...(this.partition.log.transactions?.open.values() ?? [])].map((open, at) => abortMarker(open, localEnd + at))
+    const markers = [...(this.partition.log.transactions?.open.values() ?? [])].map((open, at) => markerAt(localEnd + at, open, false, 0))
     if (localEnd + markers.length > next)
       return this.#maySkip(`the source deleted offsets ${localEnd} to ${next - 1} before they were copied`)
     // A source without records can still have a log start offset, at which the next record must be written.
     if (batches.length === 0 && localEnd + markers.length < next) batches.push(fillerBatch(next - 1, next))
-    batches.unshift(...markers)
+    for (const marker of markers) this.partition.appendMirrored(marker)
     return true
   }
 
@@ -268,9 +311,12 @@ export class PartitionCopy {
       // Followers do not cross a gap while a transaction is open.
       partition.appendMirrored(fillerBatch(from, baseOffset))
     }
-    if (readRecordCount(batch) === 0) partition.appendMirrored(baseOffset < from && endOffset > from ? fillerBatch(from, endOffset) : batch)
+    let stored = readRecordCount(batch) === 0 && baseOffset < from && endOffset > from ? fillerBatch(from, endOffset) : batch
+    // A placeholder would commit the transaction of the producer with the same id.
+    if (partition.log.transactions?.oldestOpen !== undefined && isPlaceholder(stored)) stored = withoutRecords(stored)
     // Records without a timestamp get their retention period from now. Otherwise they would expire at the promotion.
-    else partition.appendMirrored(batch, readMaxTimestamp(batch) < 0 ? Math.ceil(this.#broker.time.atMost()) : 0)
+    const lateAppendMs = readRecordCount(stored) > 0 && readMaxTimestamp(stored) < 0 ? Math.ceil(this.#broker.time.atMost()) : 0
+    this.#transactions.appendAsLocal(stored, () => partition.appendMirrored(stored, lateAppendMs))
     return true
   }
 

@@ -1,6 +1,24 @@
-/** Replaces the producer id of a batch, and corrects its checksum without reading the records. */
-import { AT, writeInt64 } from '../../protocol/records/batch-header.ts'
+/** Maps the source's producer ids to local ones, and replaces the id of a batch without reading its records. */
+import { AT, MIRRORED_PRODUCER_ID_MIN, writeInt64 } from '../../protocol/records/batch-header.ts'
 import { crc32c } from '../../protocol/records/crc32c.ts'
+
+/** The distance between the ids that a producer can get. It is odd, so that they include every id of the range. */
+const ID_STEP = 2 ** 40 + 1
+
+/** The id that a producer of the source gets, unless an open transaction of another producer has it. */
+export function localIdOf(sourceId: number): number {
+  return MIRRORED_PRODUCER_ID_MIN + (sourceId % MIRRORED_PRODUCER_ID_MIN)
+}
+
+/** The id to try if `localId` is taken. */
+export function nextLocalId(localId: number): number {
+  return localIdOf(localId + ID_STEP)
+}
+
+/** Whether a producer of the source can have got the local id. */
+export function mayHaveLocalId(sourceId: number, localId: number): boolean {
+  return (localIdOf(localId - localIdOf(sourceId) + MIRRORED_PRODUCER_ID_MIN) - MIRRORED_PRODUCER_ID_MIN) % ID_STEP === 0
+}
 
 /** The generator of CRC-32C. In all polynomials here, the highest bit is the coefficient of x^0. */
 const GENERATOR = 0x82f63b78

@@ -2,14 +2,16 @@
 import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 import {
   isChecksumValid,
+  MIRRORED_PRODUCER_ID_MIN,
   patchBatch,
   readBatchSize,
   readLastOffset,
   readLeaderEpoch,
+  readMaxTimestamp,
   readRecordCount,
 } from '../../protocol/records/batch-header.ts'
 import { withoutRecords } from '../../protocol/records/batch-rewrite.ts'
-import { buildMarker } from '../../protocol/records/control-batch.ts'
+import { buildMarker, readMarker } from '../../protocol/records/control-batch.ts'
 
 /** Returns a batch without records that occupies one offset. */
 export function emptyBatch(offset: number, leaderEpoch: number): Buffer {
@@ -37,4 +39,10 @@ export function markerIfEmpty(batches: Buffer[]): Buffer[] {
   const marker = buildMarker({ producerId: 0, epoch: 0, committed: true, number: 0 }, 0)
   patchBatch(marker, 0, readLastOffset(last), readLeaderEpoch(last))
   return [marker]
+}
+
+/** Whether this is a marker of `markerIfEmpty`, or a mirror's copy of one. It does not end a transaction. */
+export function isPlaceholder(batch: Buffer): boolean {
+  const marker = readMarker(batch)
+  return marker?.committed === true && marker.producerId % MIRRORED_PRODUCER_ID_MIN === 0 && readMaxTimestamp(batch) === 0
 }

@@ -64,7 +64,7 @@ const RECORD_MIN_BYTES = 7
 const NO_TIMESTAMP = -1
 
 /** The largest absolute timestamp accepted, in milliseconds. It is the limit of a JavaScript `Date`. */
-const TIMESTAMP_MAX = 8.64e15
+export const TIMESTAMP_MAX = 8.64e15
 
 /**
  * The maximum number of headers in a produced record. It bounds memory, because a two-byte header takes about 250 bytes once decoded.

@@ -8,9 +8,9 @@ export const MIRROR_MUTANTS: readonly Mutant[] = [
   {
     id: 'RM01',
     what: "a mirror keeps the source's producer ids",
-    file: 'broker/mirrors/batches.ts',
-    find: 'const localId = MIRRORED_PRODUCER_ID_MIN + (producerId % MIRRORED_PRODUCER_ID_MIN)',
-    replace: 'const localId = producerId',
+    file: 'broker/mirrors/producer-id.ts',
+    find: 'return MIRRORED_PRODUCER_ID_MIN + (sourceId % MIRRORED_PRODUCER_ID_MIN)',
+    replace: 'return sourceId',
     tests: SIMULATION,
   },
   {
