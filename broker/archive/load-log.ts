@@ -1,6 +1,7 @@
 /**
  * Makes the log of an elected replica continue the archive, after a restore or after an election that has lost archived records. The log
  * restarts empty at the end of the archive. A compacted partition is downloaded instead, because compaction needs all of its records.
+ * A restored mirror also gets the tail of its manifest, which reopens the transactions that only its source can end.
  */
 import { type ArchiveState, archivedBelow, isTiered } from '../../controller/metadata/archives.ts'
 import { withoutAborted } from '../../log/transactions/committed-reads.ts'
@@ -29,17 +30,42 @@ export async function loadLog(writer: ManifestWriter, state: ArchiveState): Prom
     await writer.commitOffsets(state.startOffset, archivedBelow(state))
     await reset(writer, archivedBelow(state))
   }
+  if (partition.log.logEndOffset < state.restoredOffset) await appendTail(writer)
   writer.services.node.runtime.log[logEndOffset > logStartOffset ? 'warn' : 'info']('archive.log-loaded', fields)
   partition.reviewRole()
   // Coordinators check for leadership when the metadata changes.
   await writer.commitOffsets(state.startOffset, 0)
 }
 
-async function reset({ services, partition, signal, leaderEpoch }: ManifestWriter, offset: number): Promise<void> {
+async function reset(writer: ManifestWriter, offset: number): Promise<void> {
+  checkLoading(writer)
+  await writer.services.node.partitions.reset(writer.partition, offset)
+}
+
+function checkLoading({ partition, signal, leaderEpoch }: ManifestWriter): void {
   signal.throwIfAborted()
   if (!partition.isBehindArchive || partition.leaderEpoch !== leaderEpoch)
     throw new TidemarkError('CANCELLED', `the leadership of ${partition.name} has changed`)
-  await services.node.partitions.reset(partition, offset)
+}
+
+async function appendTail(writer: ManifestWriter): Promise<void> {
+  const { services, partition, leaderEpoch } = writer
+  const manifest = await writer.load()
+  for (const object of manifest.tail) {
+    for (const ref of chunksOf(object).filter(({ endOffset }) => endOffset > partition.log.logEndOffset)) {
+      const batches = splitBatches((await services.stores.chunk(ref)).batches).filter(
+        (batch) => readLastOffset(batch) >= partition.log.logEndOffset,
+      )
+      // The log start offset can be inside a batch.
+      const baseOffset = readBaseOffset(batches[0] as Buffer)
+      if (baseOffset < partition.log.logEndOffset) await reset(writer, baseOffset)
+      checkLoading(writer)
+      for (const batch of batches) partition.log.appendAsFollower(batch, leaderEpoch, readBaseOffset(batch), manifest.restoredMs)
+      await partition.log.flush()
+    }
+  }
+  if (partition.log.logEndOffset < manifest.restoredOffset)
+    throw new TidemarkError('ARCHIVE_CORRUPT', `the manifest of ${partition.name} has no object for offset ${manifest.restoredOffset - 1}`)
 }
 
 async function download(writer: ManifestWriter, { startOffset, endOffset }: ArchiveState): Promise<void> {

@@ -26,6 +26,7 @@ export function emptyManifest(startOffset: number): Manifest {
     compactedOffset: 0,
     restoredMs: 0,
     restoredOffset: 0,
+    tail: [],
   }
 }
 
@@ -48,6 +49,7 @@ export function withObjects(manifest: Manifest, uploaded: readonly Uploaded[]): 
     epochs: epochs.slice(-EPOCHS_MAX),
     hasTransactions: manifest.hasTransactions || uploaded.some((one) => one.hasTransactions),
     objects: [...manifest.objects.filter(({ endOffset }) => endOffset <= first.baseOffset), ...uploaded.map(({ extent }) => extent)],
+    tail: manifest.tail.filter(({ endOffset }) => endOffset > last.endOffset),
   }
 }
 

@@ -10,7 +10,7 @@ import { sizeOf } from './manifest.ts'
 /** Rejects with `ARCHIVE_CORRUPT` if the manifest is missing or invalid. */
 export async function readManifest(store: DocumentStore, key: string, signal: AbortSignal): Promise<Manifest> {
   const manifest = await readDocument(store, key, Manifest, signal)
-  const problem = problemOf(manifest.pages, manifest.objects) ?? problemOfGaps(manifest)
+  const problem = problemOf(manifest.pages, [...manifest.objects, ...manifest.tail]) ?? problemOfGaps(manifest)
   if (problem !== undefined) throw corruptObject(store, key, problem)
   return manifest
 }

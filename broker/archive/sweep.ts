@@ -62,7 +62,7 @@ export class Sweeper {
     this.#points.check((key) => sizes.has(key))
     const intact = intactPages(manifest, folder, sizes)
     const objects = await this.#ownObjects(manifest, intact)
-    const keys = [...manifest.pages, ...objects].map(({ key }) => key)
+    const keys = [...manifest.pages, ...objects, ...manifest.tail].map(({ key }) => key)
     const listed = new Set([writer.keyOf(writer.name), ...keys, ...intact.values().flatMap((members) => members)])
     this.#lost = objects.filter(({ key, sizeBytes }) => (sizes.get(key) ?? 0) < sizeBytes)
     const others = [...sizes.keys()].filter((key) => !listed.has(key) && epochOfKey(folder, key) !== undefined)

@@ -67,7 +67,8 @@ interface Replica {
  */
 export function continuesArchive(log: PartitionLog, state: ArchiveState): boolean {
   const { startOffset, endOffset, epochs } = state
-  if (log.logEndOffset < archivedBelow(state)) return false
+  // A restored mirror can end after its archive.
+  if (log.logEndOffset < Math.max(archivedBelow(state), state.manifest === '' ? 0 : state.restoredOffset)) return false
   // The last archived batch may have been deleted or compacted, and then there is nothing to compare.
   if (endOffset <= Math.max(startOffset, log.logStartOffset, log.compactor.sparseBelow)) return true
   const { epoch } = log.leaderEpochs.at(endOffset - 1)

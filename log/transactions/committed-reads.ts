@@ -14,7 +14,8 @@ import {
   readLastOffset,
   readProducerId,
 } from '../../protocol/records/batch-header.ts'
-import { withoutRecords } from '../../protocol/records/batch-rewrite.ts'
+import { splitBatches } from '../../protocol/records/batch-reader.ts'
+import { asPlainBatch, withoutRecords } from '../../protocol/records/batch-rewrite.ts'
 import { readMarker } from '../../protocol/records/control-batch.ts'
 import { type AbortedIndex, type AbortedTransaction, indexOfMarker } from './aborted-index.ts'
 
@@ -97,6 +98,19 @@ export function withoutAborted({ batches, aborted }: BatchesWithAborted): Buffer
     if (keptFrom < buffer.length) visible.push(keptFrom === 0 ? buffer : buffer.subarray(keptFrom))
   }
   return visible
+}
+
+/** Applies the outcomes as compaction does, so that no batch needs its marker: aborted ones lose their records, and committed ones their flag. */
+export function withOutcomesApplied({ batches, aborted }: BatchesWithAborted): Buffer[] {
+  if (transactionalRange(batches) === undefined) return batches
+  const transactionOf = abortedLookup(aborted)
+  const applied = batches.flatMap(splitBatches).map((batch) => {
+    const attributes = readAttributes(batch)
+    // A new checksum would hide the corruption of a batch.
+    if (!isTransactional(attributes) || isControl(attributes) || !isChecksumValid(batch)) return batch
+    return transactionOf(batch) === undefined ? asPlainBatch(batch) : withoutRecords(batch)
+  })
+  return [Buffer.concat(applied)]
 }
 
 /**

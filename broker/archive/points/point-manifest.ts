@@ -69,7 +69,7 @@ export class PointManifests {
     const [pages, objects] = [whole.pages.filter(isNeeded), whole.objects.filter(isNeeded)]
     const endOffset = (objects.at(-1) ?? pages.at(-1))?.endOffset ?? 0
     const { gaps } = writer.partition
-    const manifest = { ...whole, gaps, pages, objects, startOffset, endOffset, purgedOffset: startOffset, startMoves: [] }
+    const manifest = { ...whole, gaps, pages, objects, startOffset, endOffset, purgedOffset: startOffset, startMoves: [], tail: [] }
     const name = manifestName(writer.leaderEpoch, number)
     // Even a failed request may store the object, and later points must not use an older manifest than the last one in the folder.
     this.#last = undefined

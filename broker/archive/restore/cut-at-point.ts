@@ -1,10 +1,11 @@
 /**
- * Ends a partition at a restore point, and settles the transactions that were open in it. The restored log has no producer state, so the
- * outcomes cannot be left to markers. They go into the tables of aborted transactions, in new objects for the records that were not stable.
+ * Ends a partition at a restore point, and settles the transactions that were open in it. Readers of the archive take the outcomes from the
+ * tables of aborted transactions, so the records that were not stable go into new objects. A mirror's transactions stay open instead.
  */
 import type { AbortedTransaction } from '../../../log/transactions/aborted-index.ts'
 import {
   isTransactional,
+  patchBatch,
   readAttributes,
   readBaseOffset,
   readLastOffset,
@@ -12,8 +13,8 @@ import {
   readProducerId,
 } from '../../../protocol/records/batch-header.ts'
 import { splitBatches } from '../../../protocol/records/batch-reader.ts'
-import { readMarker } from '../../../protocol/records/control-batch.ts'
-import type { Manifest } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
+import { buildMarker, NO_TRANSACTION_NUMBER, readMarker, type StoredMarker } from '../../../protocol/records/control-batch.ts'
+import type { Extent, Manifest } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
 import type { ProducerEpoch } from '../../transactions/markers.ts'
 import { cutAt, type WriteObject } from '../cut.ts'
 import { type ArchiveLoader, ManifestIndex } from '../manifest-index.ts'
@@ -26,26 +27,56 @@ interface Piece {
 
 type WasCommitted = (transaction: ProducerEpoch) => Promise<boolean>
 
+export interface PartitionCut {
+  readonly manifest: Manifest
+  /** The outcomes of the transactions that were open, for `withMarkers`. */
+  readonly markers: readonly StoredMarker[]
+}
+
 export async function cutAtPoint(
   at: PartitionAtPoint,
   loader: ArchiveLoader,
   write: WriteObject,
   wasCommitted: WasCommitted,
-): Promise<Manifest> {
+): Promise<PartitionCut> {
   const { manifest, endOffset } = at
   const stableOffset = Math.max(at.stableOffset, manifest.startOffset)
-  if (stableOffset >= manifest.endOffset) return manifest
+  if (stableOffset >= manifest.endOffset) return { manifest, markers: [] }
   const head = await cutAt(manifest, stableOffset, loader, write)
   const tail = { ...at, stableOffset }
-  const aborted = await abortedIn(piecesOf(tail, loader), endOffset, wasCommitted)
+  const { aborted, markers } = await settle(piecesOf(tail, loader), endOffset, wasCommitted)
   const objects = [...head.objects]
   for await (const { batches } of piecesOf(tail, loader)) {
     const [from, last] = [readBaseOffset(batches[0] as Buffer), readLastOffset(batches.at(-1) as Buffer)]
     objects.push(await write({ batches, aborted: aborted.filter((one) => one.firstOffset <= last && one.markerOffset >= from) }))
   }
-  if (objects.length === head.objects.length) return head
+  if (objects.length === head.objects.length) return { manifest: head, markers }
   const epochs = manifest.epochs.filter(({ startOffset }) => startOffset < endOffset)
-  return { ...manifest, pages: head.pages, objects, epochs, endOffset: objects.at(-1)?.endOffset ?? 0 }
+  return { manifest: { ...manifest, pages: head.pages, objects, epochs, endOffset: objects.at(-1)?.endOffset ?? 0 }, markers }
+}
+
+/** Only its source decides the transactions of a mirror. The manifest therefore ends at the stable offset, and has the rest as its tail. */
+export async function cutMirrorAtPoint(at: PartitionAtPoint, loader: ArchiveLoader, write: WriteObject): Promise<PartitionCut> {
+  const { manifest } = at
+  const stableOffset = Math.max(at.stableOffset, manifest.startOffset)
+  if (stableOffset >= manifest.endOffset) return { manifest, markers: [] }
+  const tail: Extent[] = []
+  for await (const { batches } of piecesOf({ ...at, stableOffset }, loader)) tail.push(await write({ batches, aborted: [] }))
+  return { manifest: { ...(await cutAt(manifest, stableOffset, loader, write)), tail }, markers: [] }
+}
+
+/** Appends the markers. They follow a gap, so that they do not take the offsets of lost records. */
+export async function withMarkers(
+  manifest: Manifest,
+  markers: readonly StoredMarker[],
+  nowMs: number,
+  write: WriteObject,
+): Promise<Manifest> {
+  if (markers.length === 0 || manifest.endOffset <= manifest.startOffset) return manifest
+  const batches = markers.map((marker) => buildMarker(marker, nowMs))
+  for (const [at, batch] of batches.entries()) patchBatch(batch, 0, manifest.endOffset + at, manifest.epochs.at(-1)?.epoch ?? 0)
+  const object = await write({ batches, aborted: [] })
+  return { ...manifest, objects: [...manifest.objects, object], endOffset: object.endOffset }
 }
 
 /** The batches from the stable offset to the point, chunk by chunk. No piece is empty. */
@@ -59,7 +90,11 @@ async function* piecesOf({ manifest, stableOffset, endOffset }: PartitionAtPoint
 }
 
 /** The stored tables can lack a transaction that was aborted after their upload, and can have outcomes from after the point. */
-async function abortedIn(pieces: AsyncIterable<Piece>, endOffset: number, wasCommitted: WasCommitted): Promise<AbortedTransaction[]> {
+async function settle(
+  pieces: AsyncIterable<Piece>,
+  endOffset: number,
+  wasCommitted: WasCommitted,
+): Promise<{ readonly aborted: AbortedTransaction[]; readonly markers: StoredMarker[] }> {
   const byMarker = new Map<number, AbortedTransaction>()
   const open = new Map<number, { readonly epoch: number; readonly firstOffset: number; readonly lastOffset: number }>()
   for await (const { batches, aborted } of pieces) {
@@ -76,8 +111,12 @@ async function abortedIn(pieces: AsyncIterable<Piece>, endOffset: number, wasCom
     }
   }
   const all = [...byMarker.values()]
-  // There is no marker, so the transaction's last record stands in for it.
-  for (const [producerId, { epoch, firstOffset, lastOffset }] of open)
-    if (!(await wasCommitted({ producerId, epoch }))) all.push({ producerId, firstOffset, markerOffset: lastOffset })
-  return all
+  const markers: StoredMarker[] = []
+  for (const [producerId, { epoch, firstOffset, lastOffset }] of open) {
+    const committed = await wasCommitted({ producerId, epoch })
+    markers.push({ producerId, epoch, number: NO_TRANSACTION_NUMBER, committed })
+    // The marker has no offset yet, so the transaction's last record stands in for it.
+    if (!committed) all.push({ producerId, firstOffset, markerOffset: lastOffset })
+  }
+  return { aborted: all, markers }
 }

@@ -5,6 +5,7 @@
 import { enableFeature } from '../../../controller/enable-feature.ts'
 import { type ArchiveState, EMPTY_ARCHIVE } from '../../../controller/metadata/archives.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
+import { isMirrored } from '../../../controller/metadata/mirror-state.ts'
 import type { BatchesWithAborted } from '../../../log/transactions/committed-reads.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Extent, Manifest } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
@@ -22,7 +23,7 @@ import type { ArchiveServices } from '../services.ts'
 import { STORE_CONCURRENCY } from '../store/object-store.ts'
 import { type Correction, correctingBatches } from './corrections.ts'
 import { cutAt, type WriteObject } from '../cut.ts'
-import { cutAtPoint } from './cut-at-point.ts'
+import { cutAtPoint, cutMirrorAtPoint, type PartitionCut, withMarkers } from './cut-at-point.ts'
 import type { PartitionAtPoint, PointSource } from './point-source.ts'
 import { extendTo, firstNewOffset, restoredGaps } from './skip-offsets.ts'
 
@@ -199,24 +200,24 @@ async function preparePartition(
     await store.put(extent.key, builder.parts, signal)
     return extent
   }
-  let whole =
+  const borrowed =
     archived === undefined ? emptyManifest(0) : borrow(services, restore, archived, known?.archives?.get(partition)?.startOffset ?? 0)
-  if (point !== undefined && atPoint !== undefined) {
-    const participant = { kind: 'partition', topic: source.name, topicId: source.topicId, partition } as const
-    await checkBorrowed(services, whole, partitionFolder(catalog.clusterId, source.topicId, partition), signal)
-    whole = await cutAtPoint({ ...atPoint, manifest: whole }, stores, write, (transaction) => point.wasCommitted(transaction, participant))
-  }
+  const { manifest: whole, markers } =
+    atPoint === undefined
+      ? { manifest: borrowed, markers: [] }
+      : await endAtPoint(services, restore, partition, { ...atPoint, manifest: borrowed }, write)
   const { untilMs } = restore
   const later =
     untilMs === undefined ? undefined : await new ManifestIndex(whole, stores).findTimestamp(untilMs, whole.startOffset, whole.endOffset)
   const cut = later === undefined ? whole : await cutAt(whole, later.offset, stores, write)
   const corrected = await withCorrections(services, cut, restore.correction, write)
-  const restoredOffset = Math.max(corrected.startOffset, corrected.endOffset)
+  const restoredOffset = Math.max(corrected.startOffset, corrected.endOffset, corrected.tail.at(-1)?.endOffset ?? 0)
   const archivedEnd = Math.max(restoredOffset, newest?.manifest.startOffset ?? 0, newest?.manifest.endOffset ?? 0)
   const nextOffset = restore.skipsOffsets ? firstNewOffset(nowMs, archivedEnd) : restoredOffset
   if (!Number.isSafeInteger(nextOffset))
     throw new TidemarkError('ARCHIVE_CORRUPT', `its manifest ends at offset ${archivedEnd}, which is out of range`)
-  const extended = restore.skipsOffsets ? await extendTo(corrected, nextOffset, write) : corrected
+  const skipped = restore.skipsOffsets ? await extendTo(corrected, nextOffset, write) : corrected
+  const extended = await withMarkers(skipped, markers, nowMs, write)
   const gaps = restoredGaps(archived?.gaps, restoredOffset, nextOffset)
   const { name: topicName, replicas, hasDefaultReplicas, configs } = target
   const metadataVersion = node.view.image.version
@@ -226,12 +227,31 @@ async function preparePartition(
   await store.put(manifestFolder(folder) + name, encodeDocument(Manifest, manifest), signal)
 
   const isDownloaded = isCompacted(parseTopicConfig({ 'cleanup.policy': policyOf(restore) }))
-  const archive = { ...summarize(manifest, name, folder), localStartOffset: isDownloaded ? 0 : nextOffset }
+  const archive = {
+    ...summarize(manifest, name, folder),
+    localStartOffset: isDownloaded ? 0 : Math.max(manifest.startOffset, manifest.endOffset),
+  }
   const range = restoredRange(partition, archive)
-  const newestMs = [...cut.pages, ...cut.objects].reduce((max, { maxTimestamp }) => Math.max(max, maxTimestamp), 0)
+  const newestMs = [...cut.pages, ...cut.objects, ...cut.tail].reduce((max, { maxTimestamp }) => Math.max(max, maxTimestamp), 0)
   const missing =
     warning ?? (restore.includeDeleted && archived ? await missingDeletedWarning(services, restore, partition, archived) : undefined)
   return { restored: { leaderEpoch, archive }, range, cutMs: later?.timestampMs, laterCount, newestMs, warning: missing }
+}
+
+async function endAtPoint(
+  services: ArchiveServices,
+  { catalog, source, target, point, signal }: TopicRestore,
+  partition: number,
+  at: PartitionAtPoint,
+  write: WriteObject,
+): Promise<PartitionCut> {
+  await checkBorrowed(services, at.manifest, partitionFolder(catalog.clusterId, source.topicId, partition), signal)
+  if (isMirrored(target)) {
+    if (at.stableOffset < at.endOffset) await enableFeature(services.node, 'restored-tails', signal)
+    return cutMirrorAtPoint(at, services.stores, write)
+  }
+  const participant = { kind: 'partition', topic: source.name, topicId: source.topicId, partition } as const
+  return cutAtPoint(at, services.stores, write, async (transaction) => (await point?.wasCommitted(transaction, participant)) === true)
 }
 
 /** Records that were deleted while the store was down are missing between the objects. */
@@ -276,7 +296,7 @@ function policyOf({ source, target }: TopicRestore): string {
 function borrow({ stores }: ArchiveServices, restore: TopicRestore, source: Manifest, deletedBelow: number): Manifest {
   const { catalog, includeDeleted, isUndeletion } = restore
   // The deleted records stay restorable.
-  if (isUndeletion && !includeDeleted) return stores.locate(source, catalog.store.url)
+  if (isUndeletion && !includeDeleted) return { ...stores.locate(source, catalog.store.url), tail: [] }
   const first = source.pages[0] ?? source.objects[0]
   const startOffset =
     includeDeleted && first !== undefined ? Math.max(source.purgedOffset, first.baseOffset) : Math.max(source.startOffset, deletedBelow)

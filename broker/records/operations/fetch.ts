@@ -23,6 +23,7 @@ import {
   readCachedWithAborted,
   readWithAborted,
   type TransactionalLog,
+  withOutcomesApplied,
   withoutAborted,
 } from '../../../log/transactions/committed-reads.ts'
 import { readBatchSize, readLastOffset, readLeaderEpoch } from '../../../protocol/records/batch-header.ts'
@@ -83,7 +84,7 @@ export function fetchPartition(topic: string, partition: number, offset: number)
  *
  * - `committed`: reads up to the last stable offset. Aborted batches and markers have no records.
  * - `client-filtered`: reads up to the last stable offset, and returns the stored batches with the aborted transactions, as Kafka does.
- * - `uncommitted`: returns the stored batches up to the high watermark.
+ * - `uncommitted`: returns the stored batches up to the high watermark. Restored batches have their outcomes applied.
  */
 export type Isolation = 'committed' | 'client-filtered' | 'uncommitted'
 
@@ -392,10 +393,16 @@ class FetchOperation implements PendingFetch {
     }
   }
 
-  /** The log to read. An uncommitted fetch does not need the aborted transactions, whose lookup may read files. */
-  #logOf({ records: log }: Partition): TransactionalLog {
+  /**
+   * The log to read. An uncommitted fetch does not need the aborted transactions, whose lookup may read files. The exception is restored
+   * records: their markers can be missing, so a mirror would never learn the outcomes.
+   */
+  #logOf(partition: Partition): TransactionalLog {
+    const log = partition.records
     if (this.#request.isolation !== 'uncommitted' || log.transactions === undefined) return log
-    return { transactions: undefined, read: log.read.bind(log), readCached: log.readCached.bind(log), findAborted: async () => [] }
+    const read: TransactionalLog['read'] = (offset, ...rest) =>
+      offset < restoredBelow(partition) ? readWithAborted(log, offset, ...rest).then(withOutcomesApplied) : log.read(offset, ...rest)
+    return { transactions: undefined, read, readCached: log.readCached.bind(log), findAborted: async () => [] }
   }
 
   #endOffsetOf(partition: Partition): number {
@@ -406,7 +413,7 @@ class FetchOperation implements PendingFetch {
     const { isolation = 'committed' } = this.#request
     const isFiltered = isolation === 'committed' && partition.records.transactions !== undefined
     const batches = withinBudget(isFiltered ? withoutAborted(read) : read.batches, budgetBytes, isFirst)
-    const mayNeedMarker = isolation !== 'committed' && partition.gaps !== undefined
+    const mayNeedMarker = isolation !== 'committed' && (partition.gaps !== undefined || restoredBelow(partition) > 0)
     const result = resultOf(partition, this.#endOffsetOf(partition), mayNeedMarker ? markerIfEmpty(batches) : batches)
     return isolation === 'client-filtered' && read.aborted.length > 0 ? { ...result, aborted: read.aborted } : result
   }
@@ -527,6 +534,11 @@ class FetchOperation implements PendingFetch {
 /** Resolves with true when the download has ended, even if it has failed. */
 function downloadOf(partition: Partition, offset: number): Promise<boolean> {
   return Promise.resolve(partition.download(offset)).then(isTrue, isTrue)
+}
+
+/** The end of the restored records that are only in the archive, and therefore stable. */
+function restoredBelow({ archiveState, log }: Partition): number {
+  return Math.min(archiveState?.restoredOffset ?? 0, log.logStartOffset)
 }
 
 function isTrue(): boolean {

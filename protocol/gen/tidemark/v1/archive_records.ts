@@ -36,7 +36,11 @@ export interface Manifest {
   restoredMs: number;
   restoredOffset: number;
   /** The offsets that restores have skipped. */
-  gaps?: OffsetGaps | undefined;
+  gaps?:
+    | OffsetGaps
+    | undefined;
+  /** For a restored mirror: the objects up to `restored_offset` whose transactions may be open. They belong in the local log. */
+  tail: Extent[];
 }
 
 /** Describes the topic, so that it can be restored without a metadata snapshot that includes it. */
@@ -138,6 +142,7 @@ function createBaseManifest(): Manifest {
     restoredMs: 0,
     restoredOffset: 0,
     gaps: undefined,
+    tail: [],
   };
 }
 
@@ -181,6 +186,9 @@ export const Manifest: MessageFns<Manifest> = {
     }
     if (message.gaps !== undefined) {
       OffsetGaps.encode(message.gaps, writer.uint32(106).fork()).join();
+    }
+    for (const v of message.tail) {
+      Extent.encode(v!, writer.uint32(114).fork()).join();
     }
     return writer;
   },
@@ -300,6 +308,14 @@ export const Manifest: MessageFns<Manifest> = {
             }
 
             message.gaps = OffsetGaps.decode(reader, reader.uint32());
+            continue;
+          }
+          case 14: {
+            if (tag !== 114) {
+              break;
+            }
+
+            message.tail.push(Extent.decode(reader, reader.uint32()));
             continue;
           }
         }
