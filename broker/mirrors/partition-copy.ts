@@ -57,7 +57,7 @@ export class PartitionCopy {
   readonly #transactions: OpenTransactions
   #error: string | undefined
   #retryAtMs = 0
-  #unsavedBlock: Pick<MirrorCheckpoint, 'blocked' | 'isSkippable'> | undefined
+  #unsavedBlock: Pick<MirrorCheckpoint, 'blocked' | 'isSkippable' | 'skipBelow'> | undefined
   #sourceStart = 0
   #sourceEnd: number | undefined
   #syncedMs: number
@@ -266,7 +266,7 @@ export class PartitionCopy {
     this.#checkGoal()
     const keepsHistory = config.hasStrictHold || Boolean(view.image.mirrors.get(this.#state?.name ?? '')?.settings?.retentionMs)
     if (this.#wasComplete || keepsHistory)
-      return this.#maySkip(`the source deleted offsets ${localEnd} to ${startOffset - 1} before they were copied`)
+      return this.#maySkip(`the source deleted offsets ${localEnd} to ${startOffset - 1} before they were copied`, RECOPY, startOffset)
     if (highWatermark < localEnd) {
       this.fail('the copied records are not replicated yet')
       return false
@@ -320,20 +320,24 @@ export class PartitionCopy {
     return true
   }
 
-  /** Blocks the partition unless an operator has accepted missing records. A missing marker is never acceptable. */
-  #maySkip(cause: string, remedy = RECOPY): boolean {
+  /** Blocks the partition unless an operator has accepted missing records, with the deleted ones below `deletedBelow`. A missing marker is never acceptable. */
+  #maySkip(cause: string, remedy = RECOPY, deletedBelow = 0): boolean {
+    const { skipsMissing, skipBelow } = this.saved
     if (this.partition.log.transactions?.oldestOpen !== undefined)
       this.#block(`${cause}, and the outcome of a transaction may be lost`, remedy)
-    else if (this.saved.skipsMissing && !this.#hasCaughtUp) return true
-    else this.#block(cause, remedy, true)
+    else if (skipsMissing && !this.#hasCaughtUp && deletedBelow <= (skipBelow ?? deletedBelow)) return true
+    else this.#block(cause, remedy, Math.max(deletedBelow, skipBelow ?? 0))
     return false
   }
 
-  #block(cause: string, remedy = RECOPY, isSkippable = false): void {
+  /** `skipBelow` is set if an operator may accept the cause. */
+  #block(cause: string, remedy = RECOPY, skipBelow?: number): void {
+    const isSkippable = skipBelow !== undefined
     const { topic, partition } = this.partition
     this.#unsavedBlock = {
       blocked: `${cause}; ${isSkippable ? 'resume the mirror with --skip-missing to accept the gap, ' : ''}${remedy}`,
       isSkippable,
+      skipBelow,
     }
     this.position = this.#goal = this.#sourceEnd = undefined
     this.#hasCaughtUp = false
