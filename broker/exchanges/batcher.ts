@@ -1,6 +1,6 @@
 /** Group commit: processes one batch at a time, in order, while the next ones fill. */
 
-const BATCH_BYTES_MAX = 1024 * 1024
+export const BATCH_BYTES_MAX: number = 1024 * 1024
 
 interface Batch<Item, Result> {
   readonly items: Item[]

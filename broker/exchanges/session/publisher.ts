@@ -1,6 +1,6 @@
 /** Validates, routes and stores the messages of one channel, in order. */
-import { ANONYMOUS } from '../../access/access.ts'
-import type { FieldTable, Message } from '../message.ts'
+import { type Access, ANONYMOUS, FULL_ACCESS } from '../../access/access.ts'
+import type { Message, Properties } from '../message.ts'
 import { ExchangeError } from '../operations/exchange-error.ts'
 import { decodeProperties, encodeProperties } from '../operations/field-codec.ts'
 import type { LiveQueue } from '../queue/live-queue.ts'
@@ -13,9 +13,18 @@ import type { Scope } from './scope.ts'
 
 export interface Publication {
   readonly message: QueuedMessage
-  readonly keys: readonly string[]
-  readonly headers: FieldTable | undefined
+  /** The properties as the client has sent them, with `BCC`. */
+  readonly sent: Buffer
+  /** Omitted while the publication waits, because decoded headers can take many times their size. */
+  readonly decoded?: Properties
   readonly isMandatory: boolean
+}
+
+export function heldPublication({ message, sent, isMandatory }: Publication): {
+  readonly publication: Publication
+  readonly bytes: number
+} {
+  return { publication: { message, sent, isMandatory }, bytes: memoryOf(message) + (sent === message.properties ? 0 : sent.length) }
 }
 
 /** A message on its way to one queue, or without a queue to a reply address. */
@@ -28,7 +37,7 @@ export class Publisher {
   readonly #scope: Scope
   readonly #events: ChannelEvents
   /** The messages that wait for current metadata. */
-  readonly #unrouted: { readonly publication: Publication; readonly confirm: Confirm | undefined }[] = []
+  readonly #unrouted: { readonly publication: Publication; readonly bytes: number; readonly confirm: Confirm | undefined }[] = []
   #unwrittenBytes = 0
   #idle: PromiseWithResolvers<void> | undefined
 
@@ -56,26 +65,28 @@ export class Publisher {
       message.properties = encodeProperties({ ...decoded, headers: visible, replyTo: replyTo === REPLY_QUEUE ? replyAddress : replyTo })
     }
     this.#scope.node.usage.published++
-    return { message, keys: routingKeysOf(routingKey, headers), headers, isMandatory }
+    return { message, sent: properties, decoded, isMandatory }
   }
 
   publish(publication: Publication, confirm: Confirm | undefined): void {
     if (this.#unrouted.length === 0 && this.#scope.broker.hasMetadataLease()) return this.#store(publication, confirm)
-    this.#addUnwritten(memoryOf(publication.message))
-    if (this.#unrouted.push({ publication, confirm }) === 1) void this.#storeUnrouted()
+    const held = heldPublication(publication)
+    // The waiting messages are routed together, so their copies must count already. The old topology gives an estimate.
+    const bytes = held.bytes * Math.max(1, this.#queuesOf(publication, FULL_ACCESS).size)
+    this.#addUnwritten(bytes)
+    if (this.#unrouted.push({ publication: held.publication, bytes, confirm }) === 1) void this.#storeUnrouted()
   }
 
-  /** Authorizes all copies before any is written, and returns an unroutable message to the client. The metadata must be current. */
-  route({ message, keys, headers, isMandatory }: Publication): Copy[] {
+  /** Authorizes the message before any copy is written, and returns an unroutable message to the client. The metadata must be current. */
+  route(publication: Publication): Copy[] {
+    const { message, isMandatory } = publication
     const scope = this.#scope
     const { exchange, routingKey } = message
     this.#checkExchange(exchange)
     const copies: Copy[] = []
     if (exchange === '' && isReplyAddress(routingKey) && scope.node.replies.isOpen(routingKey)) copies.push({ queue: undefined, message })
-    for (const [stored, delayMs] of route(scope.broker.view.image, scope.virtualHost, exchange, keys, headers)) {
-      scope.context.access.check('write', 'topic', stored.resource)
+    for (const [stored, delayMs] of this.#queuesOf(publication, scope.context.access))
       copies.push({ queue: scope.node.queueOf(stored), message: delayMs === 0 ? message : { ...message, delayMs } })
-    }
     scope.flow.count('producer_byte_rate', copies.length * sizeOf(message))
     if (copies.length > 0) return copies
     scope.node.usage.unroutable++
@@ -90,8 +101,9 @@ export class Publisher {
     let worst: AppendResult = 'stored'
     if (left === 0) return done(worst)
     const bytes = copies.reduce((sum, { message }) => sum + memoryOf(message), 0)
-    const written = (result: AppendResult): void => {
-      if (result !== 'stored' && typeof worst === 'string') worst = result
+    const written = (result: AppendResult, queue?: LiveQueue): void => {
+      if (result !== 'stored' && typeof worst === 'string')
+        worst = result === 'full' || queue === undefined ? result : this.#scope.visibleError(queue, result)
       if (--left > 0) return
       if (worst !== 'stored') usage.refused++
       done(worst)
@@ -100,7 +112,7 @@ export class Publisher {
     this.#addUnwritten(bytes)
     for (const { queue, message } of copies) {
       if (queue === undefined) void replies.send(message).then(() => written('stored'))
-      else queue.append(message, written)
+      else queue.append(message, (result) => written(result, queue))
     }
   }
 
@@ -109,6 +121,12 @@ export class Publisher {
     if (this.#unwrittenBytes === 0) return
     this.#idle ??= Promise.withResolvers()
     await this.#idle.promise
+  }
+
+  #queuesOf({ message: { exchange, routingKey }, sent, decoded }: Publication, sender: Access): ReturnType<typeof route> {
+    const { broker, virtualHost } = this.#scope
+    const { headers } = decoded ?? decodeProperties(sent)
+    return route(broker.view.image, virtualHost, exchange, routingKeysOf(routingKey, headers), headers, sender)
   }
 
   #checkExchange(name: string): void {
@@ -127,8 +145,7 @@ export class Publisher {
   }
 
   async #storeUnrouted(): Promise<void> {
-    const release = (count: number): void =>
-      this.#addUnwritten(-this.#unrouted.splice(0, count).reduce((sum, { publication }) => sum + memoryOf(publication.message), 0))
+    const release = (count: number): void => this.#addUnwritten(-this.#unrouted.splice(0, count).reduce((sum, { bytes }) => sum + bytes, 0))
     const batch = [...this.#unrouted]
     try {
       await this.#scope.node.topology.refresh()

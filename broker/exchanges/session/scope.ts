@@ -1,5 +1,6 @@
 /** What the channels of a session share: its virtual host and its permissions. A queue or an exchange has the ACLs of a topic. */
 import { type Exchange, findExchange, findQueue } from '../../../controller/metadata/topology-lookup.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
 import type { StoredQueue } from '../../../protocol/gen/tidemark/v1/topology.ts'
 import { type AclOperation, CLUSTER_NAME } from '../../access/access.ts'
 import { afterFailure, type Change } from '../../access/audit/audited.ts'
@@ -75,6 +76,15 @@ export class Scope {
     const exchange = this.findExchange(operation, name)
     if (exchange === undefined) throw new ExchangeError('NOT_FOUND', `no ${this.title('exchange', name)}`)
     return exchange
+  }
+
+  /** The error of a write to `queue`. A publisher may reach a queue that it may not describe, and then learns only the kind of error. */
+  visibleError({ stored }: LiveQueue, cause: unknown): Error {
+    const error = cause instanceof ExchangeError ? cause : TidemarkError.from(cause)
+    if (this.context.access.allows('describe', 'topic', stored.resource)) return error
+    const message = `a queue that the user may not describe did not store the message (${error.code})`
+    if (error instanceof ExchangeError) return new ExchangeError(error.code, message, { cause })
+    return new TidemarkError(error.code, message, { cause, retriable: error.retriable, outcome: error.outcome })
   }
 
   locked(name: string): ExchangeError {

@@ -1,19 +1,27 @@
 /** Buffers a channel's publishes and settlements until it commits. Those of durable queues then share one transaction of the engine. */
-import { chunksOf } from '../../../runtime/turns.ts'
+import { allOf } from '../../../runtime/concurrently.ts'
+import { chunksOf, nextTurn } from '../../../runtime/turns.ts'
 import { acknowledgeStep } from '../../queues/operations/receipts.ts'
 import { nodeContext } from '../../records/node-context.ts'
-import type { NewRecord, TopicWriter } from '../../records/topic-writer.ts'
-import { writeAtomically, writeStep } from '../../transactions/operations/atomic-write.ts'
+import type { NewRecord } from '../../records/topic-writer.ts'
+import { type TransactionStep, writeAtomically, writeStep } from '../../transactions/operations/atomic-write.ts'
+import { BATCH_BYTES_MAX } from '../batcher.ts'
 import { queueNameOf } from '../names.ts'
 import { ExchangeError } from '../operations/exchange-error.ts'
 import type { LiveQueue } from '../queue/live-queue.ts'
 import type { Outcome } from '../session-types.ts'
+import { withCopyBudget } from '../stores/copy-budget.ts'
 import { DurableStore } from '../stores/durable-store.ts'
 import { recordOf } from '../stores/message-records.ts'
-import { type AppendResult, memoryOf, WORK_MESSAGES_MAX } from '../stores/store.ts'
+import { type AppendResult, memoryOf, type QueuedMessage, WORK_MESSAGES_MAX } from '../stores/store.ts'
 import type { Deliveries, Unacked } from './deliveries.ts'
-import type { Copy, Publication, Publisher } from './publisher.ts'
+import { type Copy, heldPublication, type Publication, type Publisher } from './publisher.ts'
 import type { Scope } from './scope.ts'
+
+/** The memory of a routed message for each queue after its first. The buffers are shared. */
+const COPY_BYTES = 128
+/** How long a commit routes before it lets other requests run. */
+const TURN_MS = 20
 
 export class Transaction {
   readonly #scope: Scope
@@ -30,14 +38,9 @@ export class Transaction {
   }
 
   publish(publication: Publication): void {
-    const { usage } = this.#scope.node
-    const bytes = memoryOf(publication.message)
-    // Blocking the connection would block its commit too. A transaction may use only as much as remains free.
-    if (this.#bytes + bytes > this.#scope.broker.config.limits.produceInflightBytesMax - usage.uncommittedBytes)
-      throw new ExchangeError('PRECONDITION_FAILED', 'the transaction does not fit into limits.produce_inflight_bytes; commit more often')
-    this.#bytes += bytes
-    usage.uncommittedBytes += bytes
-    this.#publications.push(publication)
+    const held = heldPublication(publication)
+    this.#charge(held.bytes)
+    this.#publications.push(held.publication)
   }
 
   settle(unacked: Unacked, outcome: Outcome): void {
@@ -46,7 +49,7 @@ export class Transaction {
 
   /** Messages are stored no later than the acknowledgements, so a failure loses none. */
   async commit(): Promise<void> {
-    const copies = this.#publications.flatMap((publication) => this.#publisher.route(publication))
+    const copies = await this.#route()
     const acks = new Set(this.#settlements.keys().filter((unacked) => this.#settlements.get(unacked) === 'ack' && isDurable(unacked.queue)))
     const atomic = copies.filter(canBeAtomic)
     const needsTransaction = acks.size > 0 || atomic.length > 1
@@ -67,6 +70,32 @@ export class Transaction {
     this.#clear()
   }
 
+  #charge(bytes: number): void {
+    const { usage } = this.#scope.node
+    // Blocking the connection would block its commit too. A transaction may use only as much as remains free.
+    if (this.#bytes + bytes > this.#scope.broker.config.limits.produceInflightBytesMax - usage.uncommittedBytes)
+      throw new ExchangeError('PRECONDITION_FAILED', 'the transaction does not fit into limits.produce_inflight_bytes; commit more often')
+    this.#bytes += bytes
+    usage.uncommittedBytes += bytes
+  }
+
+  async #route(): Promise<Copy[]> {
+    const { broker, node } = this.#scope
+    const copies: Copy[] = []
+    let turnStartMs = broker.runtime.clock.monotonic()
+    for (const publication of this.#publications) {
+      if (broker.runtime.clock.monotonic() - turnStartMs > TURN_MS) {
+        await nextTurn(broker.runtime.timers)
+        await node.topology.refresh()
+        turnStartMs = broker.runtime.clock.monotonic()
+      }
+      const own = this.#publisher.route(publication)
+      if (own.length > 1) this.#charge((own.length - 1) * COPY_BYTES)
+      for (const copy of own) copies.push(copy)
+    }
+    return copies
+  }
+
   #clear(): void {
     this.#scope.node.usage.uncommittedBytes -= this.#bytes
     this.#bytes = this.#publications.length = 0
@@ -76,13 +105,6 @@ export class Transaction {
   async #writeAtomically(copies: readonly Copy[], acks: readonly Unacked[]): Promise<void> {
     const { broker } = this.#scope
     const context = nodeContext(broker, 'AMQP transactions')
-    const nowMs = Math.floor(broker.time.now())
-    const topics = new Map<TopicWriter, NewRecord[]>()
-    for (const [store, own] of Map.groupBy(copies, ({ queue }) => queue?.store as DurableStore))
-      topics.set(
-        await store.writer(),
-        own.map(({ message }) => recordOf(message, nowMs)),
-      )
     const receipts = acks.map(({ queue, lease }) => ({
       ...queueNameOf(queue.stored.resource),
       ...lease,
@@ -92,12 +114,43 @@ export class Transaction {
     const acknowledgements = Array.from(chunksOf(receipts, WORK_MESSAGES_MAX), (chunk) => acknowledgeStep(context, broker, chunk, () => {}))
     await broker.lazyTransactions.load()
     try {
-      await writeAtomically(context, broker, [...acknowledgements, writeStep(broker, topics, () => {})])
+      await writeAtomically(context, broker, [...acknowledgements, this.#writeStep(copies)])
     } catch (error) {
       for (const { lease } of acks) lease.holder.markInDoubt(lease)
       throw error
     }
   }
+
+  /** Each queue writes one batch at a time, within the copy budget. After a failure, no further queue starts. */
+  #writeStep(copies: readonly Copy[]): TransactionStep {
+    const { broker } = this.#scope
+    const nowMs = Math.floor(broker.time.now())
+    const records = new Map<QueuedMessage, NewRecord>()
+    const sharedRecord = ({ message }: Copy): NewRecord => records.getOrInsertComputed(message, () => recordOf(message, nowMs))
+    let hasFailed = false
+    return (transaction) =>
+      Array.from(
+        Map.groupBy(copies, ({ queue }) => queue as LiveQueue),
+        ([queue, own]) =>
+          withCopyBudget(broker, batchBytesOf(own), async () => {
+            if (hasFailed) return
+            try {
+              const writer = await (queue.store as DurableStore).writer()
+              await allOf(writeStep(broker, new Map([[writer, own.map(sharedRecord)]]), () => {})(transaction))
+            } catch (error) {
+              hasFailed = true
+              throw this.#scope.visibleError(queue, error)
+            }
+          }),
+      )
+  }
+}
+
+/** The size of the largest batch that the copies form. */
+function batchBytesOf(copies: readonly Copy[]): number {
+  const sizes = copies.map(({ message }) => memoryOf(message))
+  const total = sizes.reduce((sum, size) => sum + size, 0)
+  return sizes.reduce((max, size) => Math.max(max, size), Math.min(total, BATCH_BYTES_MAX))
 }
 
 function isDurable(queue: LiveQueue): boolean {

@@ -17,7 +17,9 @@ const FOREIGN_HEADER_BYTES_MAX = 120 * 1024
 /** The two lengths and the type letter of a table entry. */
 const ENTRY_OVERHEAD_BYTES = 6
 
-/** Copies the scalar headers as text for other protocols, except for those that would control the queue engine. */
+/** The queues of a fan-out convert the same message one after the other. */
+let lastText: { readonly properties: Buffer; readonly headers: readonly HeaderEntry[] } | undefined
+
 export function recordOf(message: QueuedMessage, nowMs: number): NewRecord {
   const { exchange, routingKey, properties, body, path, delayMs } = message
   const envelope = new FieldWriter(4 + exchange.length + routingKey.length + properties.length)
@@ -26,15 +28,10 @@ export function recordOf(message: QueuedMessage, nowMs: number): NewRecord {
   envelope.short(path.length)
   for (const resource of path) envelope.shortString(resource)
   envelope.raw(properties)
-  const headers: HeaderEntry[] = [[ENVELOPE_HEADER, envelope.finish()]]
-  for (const [name, field] of decodeProperties(properties).headers ?? []) {
-    const text = scalarText(field)
-    if (text !== undefined && !/^tidemark-/i.test(name)) headers.push([name.toWellFormed(), Buffer.from(text)])
-  }
   return {
     key: null,
     value: body,
-    headers,
+    headers: [[ENVELOPE_HEADER, envelope.finish()], ...textHeadersOf(properties)],
     partition: 0,
     timestampMs: nowMs,
     due: delayMs > 0 ? { atMs: nowMs + delayMs, delayMs } : undefined,
@@ -69,6 +66,18 @@ export function ttlOf({ expiration }: Properties): number | undefined {
   if (expiration === undefined) return undefined
   if (/^\d+$/.test(expiration) && Number(expiration) <= DELAY_MAX_MS) return Number(expiration)
   throw new ExchangeError('PRECONDITION_FAILED', `invalid expiration '${expiration}': expected milliseconds, at most ten years`)
+}
+
+/** Copies the scalar headers as text for other protocols, except for those that would control the queue engine. */
+function textHeadersOf(properties: Buffer): readonly HeaderEntry[] {
+  if (lastText?.properties === properties) return lastText.headers
+  const headers: HeaderEntry[] = []
+  for (const [name, field] of decodeProperties(properties).headers ?? []) {
+    const text = scalarText(field)
+    if (text !== undefined && !/^tidemark-/i.test(name)) headers.push([name.toWellFormed(), Buffer.from(text)])
+  }
+  lastText = { properties, headers }
+  return headers
 }
 
 function parseEnvelope(envelope: Buffer, body: Buffer): QueuedMessage | undefined {

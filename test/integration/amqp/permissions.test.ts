@@ -26,7 +26,7 @@ it("keeps a user from another user's exchanges and queues", async () => {
     (channel) => channel.unbindQueue('private', 'ann', ''),
     (channel) => channel.bindExchange('private', 'ann', ''),
     (channel) => send(channel, '', ['a'], { exchange: 'private' }),
-    (channel) => send(channel, '', ['a'], { exchange: 'ann' }),
+    (channel) => send(channel, 'private', ['a']),
     (channel) => send(channel, 'ann', ['a'], { BCC: ['private'] }),
     // These need a permission on the group too.
     (channel) => channel.get('ann'),

@@ -24,7 +24,7 @@ export const EXCHANGE_MUTANTS: readonly Mutant[] = [
     id: 'EX03',
     what: 'an AMQP message is confirmed before it is stored',
     file: 'broker/exchanges/session/publisher.ts',
-    find: 'else queue.append(message, written)',
+    find: 'else queue.append(message, (result) => written(result, queue))',
     replace: "else queue.append(message, () => {}), written('stored')",
     tests: SIMULATION,
   },
