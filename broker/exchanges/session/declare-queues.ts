@@ -4,6 +4,7 @@ import { deletedOwnerOf } from '../../../controller/metadata/owners.ts'
 import { consumersOf, queueTopicProblem } from '../../../controller/metadata/topology-lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { accessOfOwner, ownerOf } from '../../access/owner-access.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 import { createManagedQueue, deleteManagedQueue } from '../../queues/operations/managed-queues.ts'
 import {
   checkArguments,
@@ -99,7 +100,7 @@ async function createQueue(scope: Scope, declaration: QueueDeclaration): Promise
   if (deadLetterExchange) scope.authorize('write', deadLetterExchange)
   if (isTopic && (autoDelete || Number.isFinite(expiresMs))) scope.authorize('delete', name)
   const topic = broker.view.image.topics.get(resource)
-  if (isTopic && topic !== undefined) checkTopic(resource, topic)
+  if (isTopic && topic !== undefined) checkTopic(context, resource, topic)
   const value = {
     resource,
     virtualHost,
@@ -119,13 +120,21 @@ async function createQueue(scope: Scope, declaration: QueueDeclaration): Promise
 
 /** Returns the topic id. Adopts an existing topic if it cannot lose messages, which also completes an interrupted declaration. */
 async function createTopic({ context, broker }: Scope, resource: string): Promise<string> {
-  const checkExisting = (topic: TopicMetadata | undefined): string => checkTopic(resource, topic)
+  const checkExisting = (topic: TopicMetadata | undefined): string => checkTopic(context, resource, topic)
   await createManagedQueue(context, broker, { ...queueNameOf(resource), configs: TOPIC_SETTINGS, checkExisting })
   return checkExisting(broker.view.image.topics.get(resource))
 }
 
-function checkTopic(resource: string, topic: TopicMetadata | undefined): string {
+/**
+ * A queue holds its topic's records and fixes its partitions, so adopting a topic needs the permissions of a worker. A topic with the settings
+ * of a queue does not, because a concurrent or interrupted declaration has created it.
+ */
+function checkTopic({ access }: RequestContext, resource: string, topic: TopicMetadata | undefined): string {
   if (topic === undefined) throw new TidemarkError('UNAVAILABLE', `topic ${resource} was deleted during its creation`)
+  if (Object.entries(TOPIC_SETTINGS).some(([name, value]) => topic.configs[name] !== value)) {
+    access.check('read', 'topic', resource)
+    access.check('read', 'group', queueNameOf(resource).group)
+  }
   const problem = queueTopicProblem(topic)
   if (problem !== undefined) throw new ExchangeError('PRECONDITION_FAILED', problem)
   return topic.topicId
