@@ -15,6 +15,11 @@ export interface Session {
   setWritable(isWritable: boolean): void
   /** Call it before accepting a message. Emits `blocked` if other connections have used up the produce quota. */
   checkQuota(): void
+  /**
+   * Call it after publishing a large message. If the node's unwritten messages exceed their limit, returns a promise, and the transport
+   * keeps the message's receive memory until it resolves. Otherwise every connection could add one more large message.
+   */
+  whenWithinLimit(): Promise<void> | undefined
   /** Call it after replacing the context's `access`, so that the session ends with the new login instead of the old one. */
   renewLogin(): void
   /** Closes the channels and deletes the exclusive queues. Idempotent, and never rejects. */

@@ -79,6 +79,10 @@ class NodeSession implements Session, OpenSession {
     this.#scope.flow.addUnwritten(0)
   }
 
+  whenWithinLimit(): Promise<void> | undefined {
+    return this.#scope.flow.whenWithinLimit()
+  }
+
   renewLogin(): void {
     const { broker, context } = this.#scope
     this.#unwatch?.()

@@ -25,6 +25,7 @@ export class Flow {
   #events: FlowEvents | undefined
   #unwrittenBytes = 0
   #reason: string | undefined
+  #unblocked: PromiseWithResolvers<void> | undefined
 
   constructor(host: QueueHost, context: RequestContext, events: FlowEvents) {
     this.#host = host
@@ -45,19 +46,33 @@ export class Flow {
     const { usage, broker } = this.#host
     this.#unwrittenBytes += bytes
     usage.unwrittenBytes += bytes
-    const isNodeFull = usage.unwrittenBytes > broker.config.limits.produceInflightBytesMax
-    const bytesMax = isNodeFull ? 0 : UNWRITTEN_BYTES_MAX / (this.#reason === undefined ? 1 : 2)
+    const bytesMax = this.#isNodeFull ? 0 : UNWRITTEN_BYTES_MAX / (this.#reason === undefined ? 1 : 2)
     let reason = this.#unwrittenBytes > bytesMax ? 'messages arrive faster than they are stored' : undefined
     this.blockedSinceMs = reason === undefined ? undefined : (this.blockedSinceMs ?? broker.runtime.clock.monotonic())
+    if (reason === undefined) {
+      this.#unblocked?.resolve()
+      this.#unblocked = undefined
+    }
     if (this.#isThrottled('producer_byte_rate')) reason = 'the produce quota is exceeded'
     if ((reason === undefined) === (this.#reason === undefined)) return
     this.#reason = reason
     this.#events?.blocked(reason)
   }
 
+  /** See `Session.whenWithinLimit`. */
+  whenWithinLimit(): Promise<void> | undefined {
+    if (this.blockedSinceMs === undefined || !this.#isNodeFull) return undefined
+    this.#unblocked ??= Promise.withResolvers()
+    return this.#unblocked.promise
+  }
+
   close(): void {
     this.#events = undefined
     for (const timer of this.#throttles.values()) timer.cancel()
+  }
+
+  get #isNodeFull(): boolean {
+    return this.#host.usage.unwrittenBytes > this.#host.broker.config.limits.produceInflightBytesMax
   }
 
   #isThrottled(rate: Rate): boolean {

@@ -87,7 +87,15 @@ export class AmqpChannel {
 
   #addContent(payload: Payload): void {
     const complete = this.#host.incoming.add(this.#number, payload)
-    if (complete !== undefined) this.#channel.publish(complete.message, complete.isMandatory, this.#confirms?.next())
+    if (complete === undefined) return
+    const { message, isMandatory, reservation } = complete
+    try {
+      this.#channel.publish(message, isMandatory, this.#confirms?.next())
+    } finally {
+      const withinLimit = reservation && this.#host.session.whenWithinLimit()
+      if (withinLimit === undefined) reservation?.close()
+      else void withinLimit.then(() => reservation?.close())
+    }
   }
 
   async #call(method: Method): Promise<void> {

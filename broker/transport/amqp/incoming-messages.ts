@@ -23,6 +23,13 @@ interface Incoming {
   unreservedBytes: number
 }
 
+interface Complete {
+  readonly message: Message
+  readonly isMandatory: boolean
+  /** Set for a large message. The caller must close it. */
+  readonly reservation: FrameReservations | undefined
+}
+
 export class IncomingMessages {
   readonly #budget: ReceiveBudget
   readonly #events: ReservationEvents
@@ -51,15 +58,18 @@ export class IncomingMessages {
   }
 
   /** Adds the next frame of a message that has begun. Returns the message if it is complete. */
-  add(channel: number, payload: Payload): { readonly message: Message; readonly isMandatory: boolean } | undefined {
+  add(channel: number, payload: Payload): Complete | undefined {
     const incoming = this.#messages.get(channel) as Incoming
     if (incoming.header === undefined) incoming.header = this.#addHeader(channel, incoming, payload)
     else this.#addBody(channel, incoming, incoming.header, payload)
     if (incoming.receivedBytes < incoming.header.bodyBytes) return undefined
-    this.discard(channel)
+    const reservation = this.#remove(channel)
+    // A message without a body can be complete before its memory is granted.
+    if (reservation?.isWaiting) reservation.close()
+    else reservation?.arrived()
     const { publish, header, body = Buffer.alloc(0) } = incoming
     const message = { exchange: publish.exchange, routingKey: publish.routingKey, properties: header.properties, body }
-    return { message, isMandatory: publish.mandatory }
+    return { message, isMandatory: publish.mandatory, reservation }
   }
 
   /** While the node does not read the connection, its messages do not count as stalled. */
@@ -68,16 +78,20 @@ export class IncomingMessages {
   }
 
   discard(channel: number): void {
-    const reservation = this.#reservations.get(channel)
-    if (reservation === this.#lastReservation) this.#lastReservation = undefined
-    reservation?.close()
-    this.#reservations.delete(channel)
-    this.#unreservedBytes -= this.#messages.get(channel)?.unreservedBytes ?? 0
-    this.#messages.delete(channel)
+    this.#remove(channel)?.close()
   }
 
   close(): void {
     for (const channel of this.#messages.keys()) this.discard(channel)
+  }
+
+  #remove(channel: number): FrameReservations | undefined {
+    const reservation = this.#reservations.get(channel)
+    if (reservation === this.#lastReservation) this.#lastReservation = undefined
+    this.#reservations.delete(channel)
+    this.#unreservedBytes -= this.#messages.get(channel)?.unreservedBytes ?? 0
+    this.#messages.delete(channel)
+    return reservation
   }
 
   #addHeader(channel: number, incoming: Incoming, payload: Payload): ContentHeader {

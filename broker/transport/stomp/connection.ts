@@ -3,6 +3,7 @@
  *
  * The socket is paused while a frame is being handled, while the session is blocked, and while the client does not read its receipts.
  */
+import { SMALL_FRAME_BYTES } from '../../../protocol/grpc/frame-reader.ts'
 import type { Timer } from '../../../runtime/runtime.ts'
 import { nextTurn } from '../../../runtime/turns.ts'
 import { ExchangeError } from '../../exchanges/operations/exchange-error.ts'
@@ -104,6 +105,8 @@ export class StompConnection {
     this.#isHandling = true
     const handled = this.#commands?.handle(frame) ?? this.#connect(frame)
     await handled.catch((error: unknown) => this.#fail(error, frame.headers.get('receipt')))
+    // The frame keeps its receive memory until the input resumes.
+    if (frame.body.length > SMALL_FRAME_BYTES) await this.#session?.whenWithinLimit()
     if (++this.#frameCount % FRAMES_PER_TURN === 0) await nextTurn(this.#options.broker.runtime.timers)
     this.#isHandling = false
     this.#process()
