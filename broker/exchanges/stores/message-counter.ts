@@ -19,9 +19,9 @@ import { SHARED_PARTITION } from '../../queues/limits/shared-state.ts'
 import { ensureQueue } from '../../queues/operations/ensure-queue.ts'
 import type { QueueName } from '../../queues/operations/reset-queues.ts'
 import { DecodingFilter } from '../../records/decoding-filter.ts'
+import { OffsetSet } from '../../records/offset-set.ts'
 import { Batcher } from '../batcher.ts'
 import type { ExchangeDeps } from '../services.ts'
-import { OffsetSet } from './offset-set.ts'
 
 const COORDINATOR_RETRY_MS = 5000
 /** How long after the start of a scan a count that is only reported waits for it. A new leader may have gigabytes to read. */
