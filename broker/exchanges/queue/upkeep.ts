@@ -2,6 +2,7 @@
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { sleep } from '../../../protocol/retry.ts'
 import type { Timer } from '../../../runtime/runtime.ts'
+import type { Partition } from '../../partitions/partition.ts'
 import { isFencedWorker } from '../../queues/exchange-workers.ts'
 import { Batcher } from '../batcher.ts'
 import { type HomeStore, WORK_MESSAGES_MAX } from '../stores/store.ts'
@@ -15,16 +16,30 @@ const PLAIN_REVIEW_MS = 60_000
 /** A longer review continues in the background, because a client may be waiting for its count. */
 const REVIEW_MAX_MS = 1000
 
+/** What must precede the deletion of an expired queue with a dead-letter exchange. Later messages cannot delay it. */
+interface Expiry {
+  /** The messages whose TTL has ended by this cluster time must be dead-lettered. */
+  readonly dueMs: number
+  /** The log must be visible up to this offset. */
+  readonly endOffset: number
+  isComplete: boolean
+}
+
 export class Upkeep {
   readonly #queue: QueueParts
   readonly #store: HomeStore
   readonly #leases: Leases
-  readonly #reviews = new Batcher<undefined, number>(() => this.#review())
+  readonly #reviews = new Batcher<undefined, number>(async () => {
+    const count = await this.#review()
+    if (this.#isUnused && !this.isExpired) await this.#checkExpiry(count)
+    return count
+  })
   #timer: Timer | undefined
   #usedAtMs: number
   #reviewedAtMs: number
   /** The nodes at the last recovery. */
   #nodes: MetadataImage['nodes'] | undefined
+  #expiry: Expiry | undefined
   #isTicking = false
   #isClosed = false
 
@@ -35,13 +50,15 @@ export class Upkeep {
     this.#usedAtMs = this.#reviewedAtMs = this.#nowMs
   }
 
+  /** Whether the period of `x-expires` is over, and the dead letters that were due at its end are written. */
   get isExpired(): boolean {
-    return !this.#hasConsumers && this.#nowMs - this.#usedAtMs > this.#queue.options.expiresMs
+    return this.#isUnused && (this.#queue.options.deadLetterExchange === undefined || this.#expiry?.isComplete === true)
   }
 
   /** Restarts the period of `x-expires`. */
   touch(): void {
     this.#usedAtMs = this.#nowMs
+    this.#expiry = undefined
   }
 
   /** Removes the expired and the excess messages, and counts the ready ones. */
@@ -51,10 +68,9 @@ export class Upkeep {
 
   /** Also counts the records that are not visible yet, because an open transaction or a failover can hide confirmed messages. */
   async countRemaining(): Promise<number> {
-    const { broker, stored } = this.#queue
     // The count stays valid only if this leader has the announcement of the deletion, and therefore refuses writes.
-    await broker.catchUp.requireSync()
-    const partition = stored.node === undefined ? broker.partitions.find(stored.resource, 0, undefined) : undefined
+    await this.#queue.broker.catchUp.requireSync()
+    const partition = this.#partition
     partition?.checkLeadership(undefined)
     const hiddenCount = partition === undefined ? 0 : partition.log.logEndOffset - partition.stableOffset
     return hiddenCount + (await this.review())
@@ -69,7 +85,8 @@ export class Upkeep {
     this.#isTicking = true
     try {
       await this.recover()
-      if ((isWatched || this.#nowMs - this.#reviewedAtMs > PLAIN_REVIEW_MS) && !this.#store.isDrained) await this.review()
+      const isDue = (isWatched || this.#nowMs - this.#reviewedAtMs > PLAIN_REVIEW_MS) && !this.#store.isDrained
+      if (isDue || (this.#isUnused && !this.isExpired)) await this.review()
       broker.failingTasks.succeeded('exchange-queues', subject.name)
     } catch (error) {
       broker.failingTasks.failed('exchange-queues', { ...subject, isCurrent: () => !this.#isClosed }, error)
@@ -116,6 +133,19 @@ export class Upkeep {
     return count
   }
 
+  /** Runs between reviews, when this node holds no message for them. */
+  async #checkExpiry(readyCount: number): Promise<void> {
+    const { options, broker } = this.#queue
+    const partition = this.#partition
+    this.#expiry ??= { dueMs: broker.time.now(), endOffset: partition?.log.logEndOffset ?? 0, isComplete: false }
+    const expiry = this.#expiry
+    if ((partition?.stableOffset ?? 0) < expiry.endOffset || (readyCount > options.lengthMax && !options.rejectsPublish)) return
+    // Any held message may be a dead letter that has failed, or that another node, such as the previous home, is writing.
+    if ((await this.#store.countHeld()) > 0) return
+    const [head] = await this.#store.peek(1)
+    expiry.isComplete = head === undefined || expiryOf(options, head) > expiry.dueMs
+  }
+
   /** As in RabbitMQ, messages expire only at the head of the queue. Returns whether any did. */
   async #expire(): Promise<boolean> {
     const { options, broker } = this.#queue
@@ -146,6 +176,16 @@ export class Upkeep {
     if (this.#isClosed || delayMs > PLAIN_REVIEW_MS) return
     // A later tick repeats and reports a failed review.
     this.#timer = this.#queue.broker.runtime.timers.after(Math.max(1, delayMs), () => void this.review().catch(() => {}))
+  }
+
+  get #isUnused(): boolean {
+    return !this.#hasConsumers && this.#nowMs - this.#usedAtMs > this.#queue.options.expiresMs
+  }
+
+  /** Undefined for a temporary queue. */
+  get #partition(): Partition | undefined {
+    const { broker, stored } = this.#queue
+    return stored.node === undefined ? broker.partitions.find(stored.resource, 0, undefined) : undefined
   }
 
   get #hasConsumers(): boolean {
