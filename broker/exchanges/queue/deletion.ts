@@ -2,12 +2,14 @@
  * Deletes a queue on a condition. The controller checks for consumers, but only the home knows whether a queue is empty or has expired. Such
  * a deletion is therefore announced in the metadata before the check, and a publish or a use that the check may have missed cancels it.
  */
-import { consumersOf, findQueue } from '../../../controller/metadata/topology-lookup.ts'
+import { allBrokers } from '../../../controller/metadata/lookup.ts'
+import { consumersOf, findQueue, isRunning } from '../../../controller/metadata/topology-lookup.ts'
 import type { DeleteTopicsRequest, TopicResults } from '../../../controller/requests.ts'
 import type { StoredQueue } from '../../../protocol/gen/tidemark/v1/topology.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import { isError } from '../../../runtime/identity.ts'
 import { nodeContext } from '../../records/node-context.ts'
+import { THIS_NODE } from '../../records/router.ts'
 import { titleOf } from '../names.ts'
 import { ExchangeError } from '../operations/exchange-error.ts'
 import type { ExchangeDeps } from '../services.ts'
@@ -48,6 +50,33 @@ export class Deletion {
   awaitDepartures(): Promise<void> {
     const { runtime, router } = this.#broker
     return waitAtMost(runtime.timers, router.failoverMs, Promise.all(this.#departures.values().map(({ promise }) => promise)))
+  }
+
+  /**
+   * Completes the auto-deletion that the loss of a consumer has started on any node. A client that reconnects would otherwise declare the
+   * old queue, and find it deleted when it consumes.
+   */
+  async awaitAutoDelete(): Promise<void> {
+    const { view, router } = this.#broker
+    const { autoDelete, resource, id, node: home, session } = this.#queue
+    if (!autoDelete || session !== '') return
+    const consumers = [...(view.image.topology.consumers.get(resource)?.values() ?? [])]
+    // A durable queue is deleted only after its last consumer was removed, so the metadata no longer names that node.
+    const nodes = consumers.length === 0 && home === undefined ? allBrokers(view.image) : consumers.flatMap(({ node }) => node ?? [])
+    const nodeIds = new Set(nodes.filter((node) => isRunning(view.image, node)).map(({ nodeId }) => nodeId))
+    const calls = Array.from(nodeIds, (nodeId) =>
+      router.toNode<unknown>(THIS_NODE, nodeId, {
+        kind: 'read',
+        timeoutMs: router.failoverMs,
+        local: () => this.awaitDepartures(),
+        remote: (node) => node.callQueueHome({ resource, id, call: { $case: 'departures', value: true } }),
+      }),
+    )
+    const responses = await Promise.allSettled(calls)
+    const lost = consumers.filter(({ node }) => !isRunning(view.image, node))
+    await Promise.all(lost.map((value) => this.#topology.remove({ $case: 'consumer', value })))
+    // A node that has deleted the queue refuses the call at once, possibly before this node knows of the deletion.
+    if (responses.some(({ status }) => status === 'rejected')) await this.#broker.catchUp.sync()
   }
 
   /** Rejects with `PRECONDITION_FAILED` if the queue is kept, as does `deleteIf`. */
