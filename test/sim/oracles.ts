@@ -225,8 +225,10 @@ export class Oracles {
     const topic = this.#newest?.topics.get(partition.topic)
     const state = topic?.topicId === partition.topicId ? topic.partitions[partition.partition] : undefined
     if (state === undefined || state.leaderEpoch !== partition.leaderEpoch || topic?.config.durability !== 'fsync') return
-    // Restored records start in the archive, from which an elected replica loads them.
-    if (committed <= (topic.archives?.get(partition.partition)?.restoredOffset ?? 0)) return
+    // Restored records start in the archive, from which an elected replica loads them. The offsets that the restore skips have no records.
+    const { restoredOffset = 0, gaps } = topic.archives?.get(partition.partition) ?? {}
+    const skipped = gaps?.ranges.find(({ startOffset, endOffset }) => startOffset <= restoredOffset && restoredOffset < endOffset)
+    if (committed <= (skipped?.endOffset ?? restoredOffset)) return
     must(
       !state.isr.includes(node.nodeId) && (!state.elr.includes(node.nodeId) || this.damaged.has(node.nodeId)),
       () =>
