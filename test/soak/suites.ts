@@ -20,6 +20,7 @@ export const SUITES: readonly Suite[] = [
   pipelines('single-job-pipelines', 5, 'single-jobs'),
   pipelines('mirror-pipelines', 4, 'mirrors'),
   pipelines('amqp-pipelines', 5, 'amqp'),
+  pipelines('mixed-pipelines', 5, 'mixed'),
   {
     name: 'fuzz',
     minSeconds: 45,

@@ -5,6 +5,7 @@ import { runInParallel, watchLateLoads } from '../seed-runner.ts'
 import { runAmqp } from './amqp/run.ts'
 import { runJobs, runSingleJobs } from './jobs/run.ts'
 import { runMirror } from './mirrors/run.ts'
+import { runMixed } from './mixed/run.ts'
 import { runPipeline } from './run.ts'
 import { addCounts, type Counts } from './verdict.ts'
 
@@ -14,11 +15,12 @@ const WORKLOADS = {
   'single-jobs': { run: runSingleJobs, suite: 'single-job-pipelines' },
   mirrors: { run: runMirror, suite: 'mirror-pipelines' },
   amqp: { run: runAmqp, suite: 'amqp-pipelines' },
+  mixed: { run: runMixed, suite: 'mixed-pipelines' },
 }
 
 const { values } = flagsOf({
   options: {
-    /** `routes`, `jobs`, `single-jobs`, `mirrors` or `amqp`. */
+    /** `routes`, `jobs`, `single-jobs`, `mirrors`, `amqp` or `mixed`. */
     workload: { type: 'string', default: 'routes' },
     /** Runs only this seed. */
     seed: { type: 'string' },

@@ -1,0 +1,185 @@
+/** Applies the steps of a plan to a primary and its standby, as their operator and their applications would. */
+import { between, type Chance, pick, streamOf } from '../../../support/random.ts'
+import { addressOf } from '../../node.ts'
+import { must } from '../../oracles.ts'
+import { MIRROR } from '../mirrors/clusters.ts'
+import type { Verdict } from '../verdict.ts'
+import { Application } from './application.ts'
+import { Auditor } from './auditor.ts'
+import { LEDGER, Model, TABLE } from './model.ts'
+import type { Step } from './plan.ts'
+import { DELAY_PREFIX, Queues } from './queues.ts'
+import type { Site, World } from './site.ts'
+
+const COMPACTION = { 'cleanup.policy': 'compact', 'max.compaction.lag.ms': '1500' }
+
+export class MixedDriver {
+  readonly #world: World
+  readonly #verdict: Verdict
+  readonly #model: Model
+  readonly #auditor: Auditor
+  readonly #chance: Chance
+  #primary: Site
+  #standby: Site | undefined
+  #queues: Queues | undefined
+  #application!: Application
+
+  constructor(world: World, primary: Site, verdict: Verdict) {
+    this.#world = world
+    this.#primary = primary
+    this.#verdict = verdict
+    this.#model = new Model(world.clock.time, verdict)
+    this.#auditor = new Auditor(world, this.#model, verdict)
+    this.#chance = streamOf(world.clock.seed, 'steps')
+  }
+
+  async run(): Promise<void> {
+    const { clock, plan } = this.#world
+    const { admin } = this.#primary
+    await clock.run(admin.createTopic(LEDGER, { partitions: plan.partitions }))
+    this.#auditor.topics.push(LEDGER)
+    if (this.#world.has('compaction')) {
+      await clock.run(admin.createTopic(TABLE, { partitions: 1, configs: COMPACTION }))
+      this.#auditor.topics.push(TABLE)
+    }
+    await this.#startApplication()
+    for (const step of plan.steps) {
+      clock.trace.say('step', step)
+      await this.#steps[step]()
+      await clock.advance(between(this.#chance, 0, pick(this.#chance, [20, 200, 1000])))
+    }
+  }
+
+  readonly #steps: Record<Step, () => unknown> = {
+    write: () => this.#application.inBackground(this.#application.write()),
+    transact: () => this.#application.inBackground(this.#application.transact(false)),
+    begin: () => this.#application.inBackground(this.#application.transact(true)),
+    end: () => this.#application.end(),
+    publish: () => this.#queues && this.#application.inBackground(this.#queues.publish()),
+    delay: () => this.#queues && this.#application.inBackground(this.#queues.delay()),
+    consume: () => this.#queues && this.#application.inBackground(this.#queues.consume()),
+    fault: () => this.#injectFault(),
+    'fill disks': () => this.#anySite().fillSomeDisks(this.#chance),
+    repair: () => this.#anySite().repair(),
+    point: () => this.#takePoint(this.#anySite()),
+    'restore primary': () => this.#restorePrimary(),
+    'restore standby': () => this.#restoreStandby(this.#standby as Site),
+    mirror: () => this.#mirror(),
+    'forced promotion': () => this.#promoteByForce(this.#standby as Site),
+    'planned promotion': () => this.#promoteAsPlanned(this.#standby as Site),
+    audit: () => this.#audit(),
+  }
+
+  #anySite(): Site {
+    return this.#standby !== undefined && this.#chance() < 0.4 ? this.#standby : this.#primary
+  }
+
+  #injectFault(): void {
+    const breaksLink = this.#standby !== undefined && this.#world.has('broken links') && this.#chance() < 0.4
+    if (breaksLink) this.#primary.link.step(this.#chance)
+    else this.#anySite().faults.step()
+    this.#verdict.count(breaksLink ? 'faults between clusters' : 'faults within a cluster')
+  }
+
+  /** The application resumes its writes as soon as it can. After a promotion, it needs new queues. */
+  async #startApplication(): Promise<void> {
+    const [world, site] = [this.#world, this.#primary]
+    if (this.#queues !== undefined) this.#queues.site = site
+    else if (world.has('length limits') || world.has('expiry')) {
+      const queues = (this.#queues = new Queues(world, site, this.#model, this.#verdict))
+      await world.eventually('the queues are declared', () => queues.declare())
+      this.#auditor.topics.push(...queues.published)
+    }
+    const application = (this.#application = new Application(world, site, this.#model, this.#verdict, this.#queues))
+    for (let count = pick(this.#chance, [0, 1, 3]); count > 0; count--)
+      application.inBackground(world.has('transactions') && this.#chance() < 0.7 ? application.transact(false) : application.write())
+  }
+
+  async #takePoint(site: Site): Promise<void> {
+    site.repair()
+    site.pointRequestedMs = await this.#world.eventually(`${site.name} takes a restore point`, async () => {
+      const requestedMs = this.#world.clock.time.nowMs
+      await site.admin.archive.createPoint()
+      return requestedMs
+    })
+    site.hadOpenTransaction = site.leadersOf(this.#auditor.topics).some((one) => one && one.stableOffset < one.highWatermark)
+  }
+
+  /** Destroys the site, and restores its newest point into an empty cluster. */
+  async #restore(lost: Site, role: 'primary' | 'standby'): Promise<Site> {
+    const world = this.#world
+    if (lost.pointRequestedMs === undefined || this.#chance() < 0.5) await this.#takePoint(lost)
+    world.destroy(lost)
+    if (role === 'primary') this.#model.restored(lost.pointTimes)
+    const site = await world.openSite()
+    for (const [key, object] of lost.cluster.bucket.objects) site.cluster.bucket.objects.set(key, object)
+    const options = { cluster: lost.clusterId, reuseOffsets: this.#chance() < 0.25 }
+    await world.eventually('the restore succeeds', () => site.admin.archive.restoreCluster(options))
+    site.past = lost.past.union(new Set([`a restore of a ${role}${lost.hadOpenTransaction ? ' with an open transaction' : ''}`]))
+    return site
+  }
+
+  /** A mirror cannot continue with another source cluster, so the standby is discarded. */
+  async #restorePrimary(): Promise<void> {
+    if (this.#standby !== undefined) this.#world.destroy(this.#standby)
+    this.#standby = undefined
+    this.#primary = await this.#restore(this.#primary, 'primary')
+    await this.#startApplication()
+  }
+
+  async #restoreStandby(lost: Site): Promise<void> {
+    const standby = (this.#standby = await this.#restore(lost, 'standby'))
+    standby.connectTo(this.#primary)
+    await this.#world.eventually('the mirror is resumed', () => standby.admin.mirrors.resume(MIRROR))
+  }
+
+  async #mirror(): Promise<void> {
+    const primary = this.#primary
+    const standby = (this.#standby = await this.#world.openSite())
+    standby.connectTo(primary)
+    standby.past = primary.past
+    primary.repair()
+    const from = primary.cluster.nodes.map(({ nodeId }) => addressOf(nodeId)).join()
+    // A deleted queue would block its copy.
+    const options = { from, excludeTopics: `${DELAY_PREFIX}.*` }
+    await this.#world.eventually('the mirror is created', () => standby.admin.mirrors.create(MIRROR, options))
+  }
+
+  async #promoteByForce(standby: Site): Promise<void> {
+    this.#world.destroy(this.#primary)
+    standby.repair()
+    const ends = await this.#world.eventually('the forced promotion succeeds', () => standby.admin.mirrors.promote(MIRROR, { force: true }))
+    this.#model.promotedByForce(ends, this.#auditor.seenIn(standby))
+    const hasAborted = ends.some(({ abortedTransactions }) => abortedTransactions.length > 0)
+    await this.#takeOver(standby, `a forced promotion${hasAborted ? ' with an open transaction' : ''}`)
+  }
+
+  async #promoteAsPlanned(standby: Site): Promise<void> {
+    await this.#audit()
+    await this.#world.eventually('the planned promotion succeeds', () => standby.admin.mirrors.promote(MIRROR))
+    this.#world.destroy(this.#primary)
+    await this.#takeOver(standby, 'a planned promotion')
+  }
+
+  async #takeOver(standby: Site, event: string): Promise<void> {
+    await this.#world.eventually('the mirror is deleted', () => standby.admin.mirrors.delete(MIRROR))
+    standby.past = standby.past.union(new Set([event]))
+    // An earlier point would restore it as a standby.
+    standby.pointRequestedMs = undefined
+    this.#primary = standby
+    this.#standby = this.#queues = undefined
+    await this.#startApplication()
+  }
+
+  async #audit(): Promise<void> {
+    const [world, primary, application] = [this.#world, this.#primary, this.#application]
+    for (const site of world.sites) site.repair()
+    application.endAll()
+    await world.until('the operations of the clients end', () => application.pendingCount === 0)
+    await this.#auditor.checkPrimary(primary)
+    await this.#queues?.audit(world.has('full disks') && this.#chance() < 0.6)
+    primary.repair()
+    if (this.#standby !== undefined) await this.#auditor.checkStandby(this.#standby, primary)
+    must(this.#verdict.violations.length === 0, 'the audit has failed')
+  }
+}
