@@ -131,7 +131,9 @@ export function identityOf(stores: readonly KeyStore[], passphrase = ''): Source
   try {
     key = decrypt(passphrase)
   } catch (cause) {
-    throw new Error('the private key is invalid, or its password (ssl.key.password) is wrong', { cause })
+    throw new Error('the private key is invalid, its password (ssl.key.password) is wrong, or it is a JKS key other than RSA or EC', {
+      cause,
+    })
   }
   const chain = certificates.filter((one) => one.checkPrivateKey(key)).slice(0, 1)
   if (chain.length === 0) throw new Error('no client certificate matches the private key')
