@@ -55,7 +55,7 @@ it('does not report an allow that was granted by hand', () => {
   expect(selectAcls([ALLOW, DENY], targetAt(8, ALLOW))).toMatchObject({ copied: [], withheld: [] })
 })
 
-it('never allows more than the source', () => {
+it('never allows more than the source', async () => {
   const oneOf = fc.constantFrom
   const resource = oneOf(
     CLUSTER,
@@ -87,5 +87,5 @@ it('never allows more than the source', () => {
   const property = fc.property(fc.array(acl, { maxLength: 6 }), oneOf(8, 9), (acls, level) => {
     expect(allowedBy(acls)).toEqual(expect.arrayContaining(allowedBy(selectAcls(acls, targetAt(level)).copied)))
   })
-  fc.assert(property, { numRuns: 2000 })
+  await fc.assert(property, { numRuns: 2000 })
 })
