@@ -40,6 +40,7 @@ async function declareOnce(scope: Scope, declaration: QueueDeclaration): Promise
   const { broker, node } = scope
   const name = declaration.name === '' && !declaration.passive ? `amq.gen-${randomId(broker)}` : declaration.name
   if (name === REPLY_QUEUE || (isReplyAddress(name) && node.replies.isOpen(name))) return { name, messageCount: 0, consumerCount: 1 }
+  await scope.findQueue('describe', name)?.deletion.awaitAutoDelete()
   if (!declaration.passive && !isReplyAddress(name)) {
     checkDeclaration(scope.title('queue', name), declaration)
     if (scope.findQueue('describe', name) === undefined) {
