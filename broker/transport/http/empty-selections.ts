@@ -8,6 +8,7 @@ import { invalidRequest } from '../../limits/request-checks.ts'
 const METHODS = new Set([
   'Access/RemoveRules',
   'Cluster/ElectLeaders',
+  'Cluster/Reassign',
   'Groups/DeleteOffsets',
   'Groups/ResetOffsets',
   'Mirrors/PromoteMirror',
@@ -24,7 +25,7 @@ interface Selection {
 /** `request` must already have been validated against the method's request message. */
 export function checkSelections(method: string, request: unknown): void {
   if (!METHODS.has(method)) return
-  const { topics, partitions, filters } = request as Selection
+  const { topics, partitions, filters } = (request as { readonly choice?: Selection | null }).choice ?? (request as Selection)
   if (topics?.length === 0) throw invalidRequest('"topics" is an empty list; list the topics to change')
   if (partitions?.length === 0 || topics?.some((topic) => topic.partitions?.length === 0))
     throw invalidRequest('"partitions" is an empty list; omit it to select all')

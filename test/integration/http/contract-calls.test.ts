@@ -70,6 +70,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       ['Groups/ResetOffsets', { group: 'a', shift: 1, topics: [] }],
       ['Groups/DeleteOffsets', { group: 'a', topics: [{ topic: 'a', partitions: [] }] }],
       ['Cluster/ElectLeaders', { topics: [] }],
+      ['Cluster/Reassign', { choice: { topics: [] } }],
       ['Mirrors/PromoteMirror', { name: 'a', topics: [] }],
       ['Access/RemoveRules', { filters: [{}] }],
     ] as const
