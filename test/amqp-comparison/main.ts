@@ -3,10 +3,11 @@
  * The exit status is 1 if they differ. Needs `.ci/install-rabbitmq`. RabbitMQ's results are cached in the temporary directory.
  *
  *   node scripts/run.mjs test/amqp-comparison/main.ts [--cases 2000] [--seed 1] [--timeout-ms 30000] [--shrink] [--without FEATURE]...
- *     [--stomp-cases N] [node] [cluster] [rabbitmq]
+ *     [--stomp-cases N] [--workloads N] [node] [cluster] [rabbitmq]
  *
  * `cluster` has three nodes with TLS and ACLs, and each connection uses another node. `rabbitmq` compares RabbitMQ with itself, to check that
- * the sequences are deterministic. By default, STOMP gets a quarter as many sequences as AMQP.
+ * the sequences are deterministic. By default, STOMP gets a quarter as many sequences as AMQP. So do the workloads
+ * (`workloads.ts`), which have competing consumers, quorum queues, poison messages, transactions and large backlogs.
  */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -19,6 +20,7 @@ import { compare, describe, shrink } from './compare.ts'
 import { startRabbitMqNode } from '../support/rabbitmq.ts'
 import { FEATURES, sequenceOf } from './sequences.ts'
 import { compareStomp } from './stomp.ts'
+import { compareWorkload } from './workloads.ts'
 
 const CONCURRENCY = 6
 const DIFFERENCES_MAX = 10
@@ -28,6 +30,7 @@ const { values: flags, positionals: names } = flagsOf({
   options: {
     cases: { type: 'string', default: '2000' },
     'stomp-cases': { type: 'string' },
+    workloads: { type: 'string' },
     seed: { type: 'string', default: '1' },
     'timeout-ms': { type: 'string', default: '30000' },
     shrink: { type: 'boolean', default: false },
@@ -71,6 +74,7 @@ async function runSeeds(title: string, count: number, run: (seed: number) => Pro
 }
 
 const timeoutMs = Number(flags['timeout-ms'])
+const quarter = Math.floor(Number(flags.cases) / 4)
 for (const target of names.length === 0 ? ['node', 'cluster'] : names) {
   const servers = { rabbitMq: () => rabbitMq.load(), tidemark: await start(target) }
   await runSeeds(target, Number(flags.cases), async (seed) => {
@@ -80,10 +84,14 @@ for (const target of names.length === 0 ? ['node', 'cluster'] : names) {
       `${target} --cases 1 --seed ${seed} --shrink\n${describe(flags.shrink ? await shrink(servers, difference) : difference)}`
     )
   })
-  await runSeeds(`${target}, STOMP`, Number(flags['stomp-cases'] ?? Math.floor(Number(flags.cases) / 4)), async (seed) => {
+  await runSeeds(`${target}, STOMP`, Number(flags['stomp-cases'] ?? quarter), async (seed) => {
     const reference = { urls: [await rabbitMq.load()], stompPort }
     const difference = await compareStomp(seed, reference, target === 'rabbitmq' ? reference : { urls: servers.tidemark }, timeoutMs)
     return difference && `${target} --cases 0 --stomp-cases 1 --seed ${seed}\n${difference}`
+  })
+  await runSeeds(`${target}, workloads`, Number(flags.workloads ?? quarter), async (seed) => {
+    const difference = await compareWorkload(seed, await rabbitMq.load(), servers.tidemark, timeoutMs)
+    return difference && `${target} --cases 0 --workloads 1 --seed ${seed}\n${difference}`
   })
 }
 process.exit()

@@ -1,6 +1,7 @@
 /** Executes the operations of one sequence with amqplib, and describes their effects as lines of text. */
 import { randomBytes } from 'node:crypto'
 import { type ChannelModel, type ConfirmChannel, connect, type Message } from 'amqplib'
+import { tx } from '../support/amqp-transactions.ts'
 import { type Operation, SHORT_TTL_MS } from './sequences.ts'
 
 interface OpenChannel {
@@ -10,9 +11,6 @@ interface OpenChannel {
   readonly consumers: Set<string>
   readonly unacked: Message[]
 }
-
-/** amqplib has no API for transactions. These are its ids of their methods. The id of a reply is one higher. */
-const TX = { select: 0x5a000a, commit: 0x5a0014, rollback: 0x5a001e }
 
 /** The name of the channel that reads the counts of the queues. */
 const OBSERVER = 'observer'
@@ -147,13 +145,12 @@ export class Run {
   /** Settles one message and publishes another, on a new channel. */
   async #transact({ connection, queue, settle, ends }: Extract<Operation, { op: 'transaction' }>): Promise<unknown> {
     const channel = await (this.#connections.get(connection) as ChannelModel).createChannel()
-    const call = (id: number): Promise<void> => Reflect.get(channel, 'rpc').call(channel, id, {}, id + 1)
     channel.on('error', (error) => this.#failed('the transactional channel', error))
-    await call(TX.select)
+    await tx(channel, 'select')
     const message = await channel.get(queue)
     if (message !== false) channel[settle](message, false)
     channel.sendToQueue(queue, Buffer.from(`m${this.#step}`))
-    for (const end of ends) await call(TX[end])
+    for (const end of ends) await tx(channel, end)
     await channel.close()
     return message
   }
