@@ -42,10 +42,21 @@ function node(name: string, program: string, ...packages: readonly string[]): Am
 
 export const amqplib: AmqpClient = node('amqplib', 'run-amqplib.mjs', 'amqplib@2.4.4')
 
+/** `.ci/install-tools` installs it from Debian. */
+const symfony: AmqpClient = {
+  name: 'symfony',
+  version: 'the installed Symfony Messenger and php-amqp',
+  async install(directory) {
+    await run(directory, 'php', '-r', 'require "Symfony/Component/Messenger/autoload.php"; new AMQPConnection();')
+  },
+  prepare: async (_, caFile) => [`CA_FILE=${caFile}`, 'php', '-d', 'display_errors=stderr', join(here, 'run-symfony.php')],
+}
+
 export const QUICK_CLIENTS: readonly AmqpClient[] = [
   amqplib,
   python('pika', 'run_pika.py', 'pika==1.5.2'),
   python('celery', 'run_celery.py', 'celery==5.7.0', 'kombu==5.7.0', 'amqp==5.4.2'),
+  symfony,
 ]
 
 const NESTJS = ['common', 'core', 'microservices'].map((name) => `@nestjs/${name}@12.6.3`)

@@ -1,10 +1,10 @@
 /**
  * Installs unmodified AMQP clients, and tests their features on one node and on three nodes with TLS and ACLs. Then kills their workers
- * and each of the three nodes. Needs Python with pip, and Java 17 with Maven.
+ * and each of the three nodes. Needs Python with pip, Java 17 with Maven, and PHP with Symfony Messenger (`.ci/install-tools`).
  *
  *   node scripts/run.mjs test/amqp-clients/main.ts [--quick] [CLIENT...]
  *
- * `--quick` tests amqplib, pika and Celery on three nodes, and crashes only with amqplib.
+ * `--quick` tests amqplib, pika, Celery and Symfony on three nodes, and crashes only with amqplib.
  * The first failure ends the run with status 1, and keeps the nodes' logs.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
