@@ -24,7 +24,7 @@ import { TopicsPage } from './pages/topics.tsx'
 import { UserPage } from './pages/user.tsx'
 import { WebhookPage } from './pages/webhook.tsx'
 import { WebhooksPage } from './pages/webhooks.tsx'
-import { Gaps, Problem } from './parts/notices.tsx'
+import { Gaps, Problem, Staleness } from './parts/notices.tsx'
 import { hrefOf, type Route, useRoute } from './parts/route.ts'
 import { Shortcuts, useShortcuts } from './parts/shortcuts.tsx'
 import { Theme } from './parts/theme.tsx'
@@ -113,6 +113,7 @@ export function App() {
         <Problem error={error} />
         <Gaps />
         <Page key={route.path.join('/')} route={route} />
+        <Staleness />
       </main>
       {showsShortcuts && <Shortcuts pages={PAGES} onClose={() => setShowsShortcuts(false)} />}
     </>

@@ -8,7 +8,12 @@ const inFlight = new Map<string, Promise<unknown>>()
 export function shared<T>(name: string, send: () => Promise<T>): Promise<T> {
   const existing = inFlight.get(name) as Promise<T> | undefined
   if (existing !== undefined) return existing
-  const response = send().finally(() => inFlight.delete(name))
+  const response: Promise<T> = send().finally(() => inFlight.get(name) === response && inFlight.delete(name))
   inFlight.set(name, response)
   return response
+}
+
+/** Stops sharing the requests in flight, whose responses may precede a change. */
+export function forgetShared(): void {
+  inFlight.clear()
 }

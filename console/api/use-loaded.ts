@@ -1,7 +1,8 @@
 /** A hook that loads data for a page and polls for updates while the page is visible. */
-import { useCallback, useEffect, useRef, useState } from 'preact/hooks'
+import { useCallback, useEffect, useMemo, useState } from 'preact/hooks'
 import { backoffMs, isDenied, isPermanent, READ_TIMEOUT_MS, withTimeout } from './failures.ts'
 import { collectGaps, showGaps } from './gaps.ts'
+import { forgetShared } from './shared.ts'
 
 export interface Loaded<T> {
   /** The last successful result, which is kept while later loads fail. Undefined before the first result, and after access was denied. */
@@ -13,36 +14,56 @@ export interface Loaded<T> {
   readonly reload: () => void
 }
 
-/** The fraction of a node's time that polling may use. Slow requests are therefore repeated less often. */
+/** The fraction of a node's time that polling may use. Slow requests are therefore repeated less often, but by at most `SLOWDOWN_MAX`. */
 const NODE_TIME_SHARE = 0.005
-const INTERVAL_MAX_MS = 30_000
+const SLOWDOWN_MAX = 3
+
+/** The loads that poll, with the time of their displayed result from `performance.now()`. */
+const polling = new Set<{ readonly everyMs: number; readonly reload: () => void; loadedMs?: number | undefined }>()
+
+/** Reloads everything that the page polls for. */
+export function refreshPage(): void {
+  forgetShared()
+  for (const { reload } of polling) reload()
+}
+
+/** The age of the oldest displayed result that has missed two of its polls, or 0 if there is none. */
+export function staleMs(): number {
+  const nowMs = performance.now()
+  return Math.max(0, ...Array.from(polling, ({ everyMs, loadedMs = nowMs }) => (nowMs - loadedMs > 2 * everyMs ? nowMs - loadedMs : 0)))
+}
 
 /**
  * Calls `load` on mount, when an element of `keys` changes, and every `everyMs` while the page is visible. An `everyMs` of 0 disables
  * polling. After a transient failure or a partial result, `load` is retried with backoff.
  */
 export function useLoaded<T>(load: (signal: AbortSignal) => Promise<T>, keys: readonly unknown[], everyMs = 5000): Loaded<T> {
-  const [state, setState] = useState<Result<T>>({})
+  const [state, setState] = useState<Result<T> & { readonly name?: string }>({})
   const [turn, setTurn] = useState(0)
+  const reload = useCallback(() => setTurn((last) => last + 1), [])
   const name = JSON.stringify(keys)
-  const shown = useRef(name)
+  const shown = useMemo(() => ({ everyMs, reload, loadedMs: undefined as number | undefined }), [name, everyMs])
+  useEffect(() => {
+    if (everyMs > 0) polling.add(shown)
+    return () => {
+      polling.delete(shown)
+      showGaps(shown, [])
+    }
+  }, [shown])
   useEffect(() => {
     const abort = new AbortController()
     let timer: ReturnType<typeof setTimeout> | undefined
-    // The keys have changed, so the displayed data belongs to another resource.
-    if (shown.current !== name) {
-      setState({})
-      showGaps(shown, [])
-    }
-    shown.current = name
     const interval = new PollInterval(everyMs)
     const run = async (): Promise<void> => {
       const startedMs = performance.now()
       const { value, gaps = [], needsRetry = false, error } = await attempt(load, abort.signal)
       if (abort.signal.aborted) return
-      if (error === undefined) setState({ value, gaps })
-      else setState((last) => ({ value: isDenied(error) ? undefined : last.value, error }))
-      if (error === undefined || isDenied(error)) showGaps(shown, gaps)
+      if (error === undefined) setState({ name, value, gaps })
+      else setState((last) => ({ name, value: isDenied(error) || last.name !== name ? undefined : last.value, error }))
+      if (error === undefined || isDenied(error)) {
+        showGaps(shown, gaps)
+        shown.loadedMs = error === undefined ? performance.now() : undefined
+      }
       const delayMs = error === undefined ? interval.next(performance.now() - startedMs, needsRetry) : interval.next(0, !isPermanent(error))
       if (delayMs !== undefined) timer = setTimeout(again, delayMs)
     }
@@ -55,10 +76,10 @@ export function useLoaded<T>(load: (signal: AbortSignal) => Promise<T>, keys: re
       abort.abort()
       clearTimeout(timer)
     }
-  }, [name, turn, everyMs])
-  useEffect(() => () => showGaps(shown, []), [])
-  const reload = useCallback(() => setTurn((last) => last + 1), [])
-  return { value: state.value, error: state.error, hasGaps: (state.gaps?.length ?? 0) > 0, reload }
+  }, [shown, turn])
+  // The result for other keys belongs to another resource.
+  const { value, error, gaps = [] }: Result<T> = state.name === name ? state : {}
+  return { value, error, hasGaps: gaps.length > 0, reload }
 }
 
 interface Result<T> {
@@ -94,6 +115,6 @@ class PollInterval {
     const costMs = Math.min(tookMs, this.#lastTookMs)
     this.#lastTookMs = tookMs
     this.#failures = 0
-    return this.#everyMs === 0 ? undefined : Math.max(this.#everyMs, Math.min(costMs / NODE_TIME_SHARE, INTERVAL_MAX_MS))
+    return this.#everyMs === 0 ? undefined : Math.max(this.#everyMs, Math.min(costMs / NODE_TIME_SHARE, SLOWDOWN_MAX * this.#everyMs))
   }
 }

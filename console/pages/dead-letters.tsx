@@ -1,5 +1,5 @@
 /** The dead letters of a queue, by failure reason, with dialogs to redrive and drop them. */
-import { useEffect, useState } from 'preact/hooks'
+import { useState } from 'preact/hooks'
 import type { SkipReason } from '../../protocol/jobs/dead-letters.ts'
 import {
   type ChangeProgress,
@@ -150,15 +150,14 @@ function ChangeDialog({ selection, onClose, onDone }: ChangeProps) {
   const isRedrive = action === 'redrive'
   const [progress, setProgress] = useState<ChangeProgress>()
   const [allGroups, setAllGroups] = useState(false)
-  const [closed] = useState(() => new AbortController())
-  useEffect(() => () => closed.abort(), [closed])
-  const run = async (): Promise<void> =>
-    onDone(await changeDeadLetters({ topic, group, action, reason, ...(allGroups && { allGroups }) }, closed.signal, setProgress))
+  const run = async (stop: AbortSignal): Promise<void> =>
+    onDone(await changeDeadLetters({ topic, group, action, reason, ...(allGroups && { allGroups }) }, stop, setProgress))
   return (
     <Dialog
       title={isRedrive ? `Redrive to ${topic}` : 'Drop dead letters'}
       action={isRedrive ? 'Redrive' : 'Drop'}
       onAction={run}
+      isStoppable
       onClose={onClose}
       isDangerous={!isRedrive}
       {...(!isRedrive && { confirmName: topic })}
@@ -180,7 +179,7 @@ function ChangeDialog({ selection, onClose, onDone }: ChangeProps) {
       {progress !== undefined && (
         <>
           <p role="status">
-            {count(progress.count)} of {count(selection.count)} {isRedrive ? 'redriven' : 'dropped'}. Cancel stops; the remaining letters
+            {count(progress.count)} of {count(selection.count)} {isRedrive ? 'redriven' : 'dropped'}. If you stop, the remaining letters
             stay.
           </p>
           <Skipped progress={progress} />

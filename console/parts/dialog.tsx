@@ -1,15 +1,19 @@
 /** The confirmation dialog for every change. It describes the effect, and for a deletion requires the user to type the resource name. */
 import type { ComponentChildren } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
+import { isIndeterminate } from '../api/failures.ts'
+import { refreshPage } from '../api/use-loaded.ts'
 import { ChangeProblem } from './notices.tsx'
 
-interface DialogProps {
+export interface DialogProps {
   readonly title: string
   readonly children: ComponentChildren
   /** The label of the submit button. */
   readonly action: string
-  /** Performs the change. The dialog closes unless it resolves with false, and shows the error if it rejects. */
-  readonly onAction: () => Promise<unknown>
+  /** Performs the change, after which the page refreshes. The dialog closes unless it resolves with false, and shows its error. */
+  readonly onAction: (stop: AbortSignal) => Promise<unknown>
+  /** Offers a Stop button, which aborts `stop`, for a change in many steps. Any other change cannot be left while it runs. */
+  readonly isStoppable?: boolean
   readonly onClose: () => void
   /** Styles the submit button as dangerous, for a change that cannot be undone. */
   readonly isDangerous?: boolean
@@ -19,28 +23,32 @@ interface DialogProps {
   readonly isDisabled?: boolean
 }
 
-export function Dialog({ title, children, action, onAction, onClose, isDangerous, confirmName, isDisabled }: DialogProps) {
+export function Dialog({ title, children, action, onAction, isStoppable, onClose, isDangerous, confirmName, isDisabled }: DialogProps) {
   const dialog = useRef<HTMLDialogElement>(null)
   const [typed, setTyped] = useState('')
-  const [isBusy, setBusy] = useState(false)
+  const [running, setRunning] = useState<AbortController>()
   const [error, setError] = useState<Error>()
   useEffect(() => dialog.current?.showModal(), [])
+  useEffect(() => () => running?.abort(), [running])
   const submit = async (event: Event): Promise<void> => {
     event.preventDefault()
-    setBusy(true)
+    const stop = new AbortController()
+    setRunning(stop)
     setError(undefined)
     try {
-      if ((await onAction()) === false) setBusy(false)
-      else onClose()
+      if ((await onAction(stop.signal)) !== false) onClose()
     } catch (problem) {
       setError(problem as Error)
-      setBusy(false)
+      setTyped('')
     }
+    setRunning(undefined)
+    refreshPage()
   }
+  const isBusy = running !== undefined
   const isUnconfirmed = confirmName !== undefined && typed !== confirmName
   return (
-    <dialog ref={dialog} onClose={onClose} aria-labelledby="dialog-title">
-      <form onSubmit={(event) => void submit(event)}>
+    <dialog ref={dialog} onClose={onClose} closedby={isBusy ? 'none' : 'closerequest'} aria-labelledby="dialog-title">
+      <form onSubmit={(event) => void submit(event)} onInput={() => !isIndeterminate(error) && setError(undefined)}>
         <h2 id="dialog-title">{title}</h2>
         {children}
         {confirmName !== undefined && (
@@ -53,9 +61,15 @@ export function Dialog({ title, children, action, onAction, onClose, isDangerous
         )}
         <ChangeProblem error={error} />
         <div class="buttons">
-          <button type="button" onClick={onClose}>
-            Cancel
-          </button>
+          {isBusy && isStoppable ? (
+            <button type="button" onClick={() => running.abort()}>
+              Stop
+            </button>
+          ) : (
+            <button type="button" onClick={onClose} disabled={isBusy}>
+              Cancel
+            </button>
+          )}
           <button type="submit" class={isDangerous ? 'danger' : 'primary'} disabled={isBusy || isDisabled === true || isUnconfirmed}>
             {action}
           </button>

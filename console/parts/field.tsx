@@ -1,4 +1,35 @@
 /** Labelled form fields: text, password, select and record filter. */
+import { useState } from 'preact/hooks'
+
+interface InputProps extends Omit<FieldProps, 'label'> {
+  readonly type?: 'text' | 'search' | 'number' | 'datetime-local'
+  readonly 'aria-label'?: string
+  readonly class?: string
+  readonly placeholder?: string | undefined
+  readonly min?: number
+  readonly step?: number
+}
+
+/** An input that keeps what is typed while it has the focus, even if `value` lags behind or is a normalized form of it. */
+export function Input({ value, onValue, type = 'text', ...attributes }: InputProps) {
+  const [draft, setDraft] = useState<string>()
+  const onInput = (typed: string): void => {
+    setDraft(typed)
+    onValue(typed)
+  }
+  return (
+    <input
+      autocomplete="off"
+      spellcheck={false}
+      {...attributes}
+      type={type as 'text'}
+      value={draft ?? value}
+      onInput={({ currentTarget }) => onInput(currentTarget.value)}
+      onBlur={() => setDraft(undefined)}
+    />
+  )
+}
+
 interface FieldProps {
   readonly label: string
   readonly value: string
@@ -9,13 +40,7 @@ export function TextField({ label, value, onValue, hint }: FieldProps & { readon
   return (
     <label class="field">
       <span>{label}</span>
-      <input
-        value={value}
-        placeholder={hint}
-        onInput={({ currentTarget }) => onValue(currentTarget.value)}
-        autocomplete="off"
-        spellcheck={false}
-      />
+      <Input value={value} onValue={onValue} placeholder={hint} />
     </label>
   )
 }

@@ -1,8 +1,11 @@
 /** Small components that many pages share. */
 import type { ComponentChildren } from 'preact'
+import { useEffect, useState } from 'preact/hooks'
 import { CallError } from '../api/call.ts'
 import { isIndeterminate } from '../api/failures.ts'
 import { useGaps } from '../api/gaps.ts'
+import { refreshPage, staleMs } from '../api/use-loaded.ts'
+import { span } from './format.ts'
 
 /** Shows an error's message and code. */
 export function Problem({ error, children }: { readonly error: Error | undefined; readonly children?: ComponentChildren }) {
@@ -30,6 +33,24 @@ export function Gaps() {
   return (
     <p class="notice warn" role="status">
       <b>This page may be incomplete.</b> {gaps.join(' ')}
+    </p>
+  )
+}
+
+/** Shows the age of the page's data while its polls are late or fail. It floats, so that the page does not move when it appears. */
+export function Staleness() {
+  const [ageMs, setAgeMs] = useState(0)
+  useEffect(() => {
+    const timer = setInterval(() => setAgeMs(staleMs()), 1000)
+    return () => clearInterval(timer)
+  }, [])
+  if (ageMs === 0) return null
+  return (
+    <p class="staleness">
+      Some of this data is {span(ageMs)} old.{' '}
+      <button type="button" class="small" onClick={refreshPage}>
+        Refresh
+      </button>
     </p>
   )
 }

@@ -53,4 +53,6 @@ export function setQuery(changes: Query): void {
   const { path, query } = parseRoute(location.hash)
   const current = Object.fromEntries([...query.keys()].map((key) => [key, query.getAll(key)]))
   location.replace(hrefOf(path, { ...current, ...changes }))
+  // The browser's own event comes later, and a field that renders in between would lose what was just typed.
+  dispatchEvent(new Event('hashchange'))
 }
