@@ -17,6 +17,7 @@ import { TidemarkError } from '../protocol/errors.ts'
 import { isCompacted, type TopicConfig } from '../protocol/settings/topic-config.ts'
 import { isOutOfFiles } from '../runtime/runtime.ts'
 import { asStorageError, isDiskBroken, isDiskFull, outOfFiles } from './directory/directory-health.ts'
+import { isProgressTopic, RESERVE_SEGMENT_BYTES, type ReserveUse } from './directory/reserve.ts'
 import { directoryName, LOG_SUFFIX, segmentName } from './file-names.ts'
 import { FlushWaiters } from './flush-waiters.ts'
 import type { JournalSource } from './journal/journal.ts'
@@ -45,6 +46,7 @@ const CHECKPOINT_EVERY_BYTES = 64 * 1024 * 1024
 
 /** The members of `PartitionLog` that its writer uses. */
 export interface WriterOwner {
+  readonly topic: string
   readonly directory: string
   readonly config: TopicConfig
   readonly lateAppendMs: number
@@ -127,9 +129,16 @@ export class LogWriter implements JournalSource {
     return this.#journaledBytes
   }
 
+  /** The size at which a segment is sealed, and up to which compaction merges segments. */
+  get segmentBytes(): number {
+    const { config, topic } = this.#log
+    return this.#parts.health.isFull && isProgressTopic(topic) ? Math.min(config.segmentBytes, RESERVE_SEGMENT_BYTES) : config.segmentBytes
+  }
+
   /** Throws if the log cannot accept appends: the disk is full or has failed, or the process recently ran out of file descriptors. */
-  checkWritable(): void {
-    this.#parts.health.checkWritable()
+  checkWritable(use: ReserveUse | undefined, bytes: number): void {
+    const { health } = this.#parts
+    health.checkWritable(health.isFull && isProgressTopic(this.#log.topic) ? 'progress' : use, bytes)
     if (this.#backoff === undefined) return
     if (this.#parts.runtime.clock.monotonic() < this.#backoff.endsMs) throw this.#backoff.error
     this.#backoff = undefined
@@ -139,6 +148,7 @@ export class LogWriter implements JournalSource {
   add(batch: CachedBatch): void {
     this.#queue.push(batch)
     this.#queuedBytes += batch.buffer.length
+    this.#parts.health.queued(batch.buffer.length)
     this.#onQueued?.()
     this.#wakeWriter()
   }
@@ -258,6 +268,7 @@ export class LogWriter implements JournalSource {
   /** Discards the queue and rolls back writes at or above `offset`. */
   undo(offset: number, error: TidemarkError): void {
     this.#queue = []
+    this.#parts.health.dequeued(this.#queuedBytes)
     this.#queuedBytes = 0
     this.#writtenOffset = Math.min(this.#writtenOffset, offset)
     this.#flushWaiters.rejectAbove(offset, error)
@@ -340,6 +351,8 @@ export class LogWriter implements JournalSource {
   #segmentForJournal(): Segment | undefined {
     const { active } = this.#segments
     if (active?.active === undefined || this.#queuedBytes > JOURNAL_WRITE_BYTES_MAX) return undefined
+    // The journal is a second copy, which could take the whole reserve.
+    if (this.#parts.health.isFull) return undefined
     const fits =
       active.sizeBytes + this.#journaledBytes + this.#queuedBytes <= this.#log.config.segmentBytes &&
       isWithin(active, this.#queue[0] as CachedBatch) &&
@@ -416,6 +429,7 @@ export class LogWriter implements JournalSource {
     for (const { buffer } of batches) bytes += buffer.length
     this.#queue.splice(0, batches.length)
     this.#queuedBytes -= bytes
+    this.#parts.health.dequeued(bytes)
     this.#writtenOffset = (batches.at(-1) as CachedBatch).lastOffset + 1
     segment.lateAppendMs = Math.max(segment.lateAppendMs, this.#log.lateAppendMs)
     return bytes
@@ -425,7 +439,7 @@ export class LogWriter implements JournalSource {
   async #segmentFor(next: CachedBatch): Promise<Segment> {
     const { config } = this.#log
     const active = await this.#segments.prepareActive(this.#writtenOffset, config.indexIntervalBytes)
-    const isFull = active.sizeBytes > 0 && active.sizeBytes + next.buffer.length > config.segmentBytes
+    const isFull = active.sizeBytes > 0 && active.sizeBytes + next.buffer.length > this.segmentBytes
     const isOffsetSpanFull = next.lastOffset - active.baseOffset > RELATIVE_OFFSET_MAX
     if (isFull || isOffsetSpanFull || this.isRollDueByAge()) return this.#startingFor(next, await this.roll())
     if (this.#needsCheckpoint()) {
@@ -447,7 +461,7 @@ export class LogWriter implements JournalSource {
 
   /** Selects the batches for the next write: at least one, and as many as fit in the segment. */
   #takeGroup(segment: Segment): CachedBatch[] {
-    const maxBytes = Math.min(this.#log.config.segmentBytes - segment.sizeBytes, WRITE_BYTES_MAX)
+    const maxBytes = Math.min(this.segmentBytes - segment.sizeBytes, WRITE_BYTES_MAX)
     let bytes = 0
     let count = 0
     for (const { buffer, lastOffset } of this.#queue) {

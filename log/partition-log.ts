@@ -12,7 +12,9 @@
  */
 import {
   BATCH_HEADER_BYTES,
+  isControl,
   patchBatch,
+  readAttributes,
   readBatchSize,
   readLastOffset,
   readLastOffsetDelta,
@@ -32,6 +34,7 @@ import { retainsTooMuch } from './batch-memory.ts'
 import type { ReadRange } from './segments/batch-walk.ts'
 import { LogCompactor } from './compaction/compaction.ts'
 import { asStorageError } from './directory/directory-health.ts'
+import type { ReserveUse } from './directory/reserve.ts'
 import type { LeaderEpochs } from './leader-epochs.ts'
 import type { LogParts } from './log-parts.ts'
 import { LogSegments } from './segments/log-segments.ts'
@@ -75,6 +78,15 @@ export interface LogListener {
   advanced(): void
   /** Called when the appends at and above `fromOffset` are rolled back before becoming durable. */
   undone(fromOffset: number, error: TidemarkError): void
+  /** Whether the leader cannot commit without this follower, which may then use the reserve of a full disk. */
+  readonly isNeededFollower?: boolean
+}
+
+export interface AppendOptions {
+  readonly leaderEpoch: number
+  readonly inspector?: BatchInspector | undefined
+  /** Whether the batch may use the reserve of a full disk. */
+  readonly usesReserve?: boolean
 }
 
 export interface LogDescription {
@@ -142,6 +154,10 @@ export class PartitionLog {
 
   get logStartOffset(): number {
     return this.#segments.logStartOffset
+  }
+
+  get isDiskFull(): boolean {
+    return this.#parts.health.isFull
   }
 
   /** Wall-clock time at which a batch with old timestamps (see `isLate`) was last appended, or 0 if there was none. */
@@ -286,9 +302,9 @@ export class PartitionLog {
    * error, `OUT_OF_ORDER_SEQUENCE`, `INVALID_PRODUCER_EPOCH`, a transaction error, `DISK_FULL`, `BUSY` or `STORAGE_FAILED` without
    * appending anything.
    */
-  append(batch: Buffer, options: { readonly leaderEpoch: number; readonly inspector?: BatchInspector | undefined }): Appended {
+  append(batch: Buffer, options: AppendOptions): Appended {
     if (this.#ended !== undefined) throw this.#ended
-    this.#writer.checkWritable()
+    this.#writer.checkWritable(options.usesReserve === true ? 'records' : undefined, batch.length)
     const decompressed = checkBatch(batch, this.topic, this.#config, this.#parts)
     const nowMs = this.#parts.time.atMost()
     const producer = producerOf(batch)
@@ -327,7 +343,7 @@ export class PartitionLog {
    */
   appendAsFollower(batch: Buffer, leaderEpoch: number, sparseBelow = 0, lateAppendMs = 0, checkCrc = true): void {
     if (this.#ended !== undefined) throw this.#ended
-    this.#writer.checkWritable()
+    this.#writer.checkWritable(this.isDiskFull ? this.#reserveUseOf(batch) : undefined, batch.length)
     const end = { endOffset: this.#logEndOffset, latestEpoch: this.#epochs.latest, sparseBelow, leaderEpoch }
     const { baseOffset, epoch } = checkReplicatedBatch(batch, `${this.topic}-${this.partition}`, end, checkCrc)
     if (baseOffset > this.#logEndOffset) this.#segments.allowGapsBelow(sparseBelow)
@@ -337,6 +353,11 @@ export class PartitionLog {
     if (readProducerId(batch) >= 0) this.#updateProducer(producer, batch, baseOffset, this.#parts.time.atMost())
     this.#logEndOffset = readLastOffset(batch) + 1
     this.#writer.add(this.#parts.tail.add(batch, baseOffset))
+  }
+
+  #reserveUseOf(batch: Buffer): ReserveUse | undefined {
+    if (batch.length >= BATCH_HEADER_BYTES && isControl(readAttributes(batch))) return 'progress'
+    return this.#listener.isNeededFollower === true ? 'records' : undefined
   }
 
   /** `producer` is undefined for a marker. */

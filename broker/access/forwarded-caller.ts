@@ -35,8 +35,8 @@ export function encodeCaller(access: Access, clientId: string | undefined, versi
   const { host, login } = access.identity ?? {}
   const credential = login?.credential && { key: accessKey(login.credential), digest: credentialDigest(login.credential) }
   const { user, expiresMs, sessionExpiresMs } = login ?? {}
-  const caller = access === NODE_ACCESS ? { isNode: true } : { clientId, host, user, credential, expiresMs, sessionExpiresMs, version }
-  return Buffer.from(JSON.stringify(caller)).toString('base64url')
+  const caller = access === NODE_ACCESS ? { isNode: true } : { host, user, credential, expiresMs, sessionExpiresMs, version }
+  return Buffer.from(JSON.stringify({ clientId, ...caller })).toString('base64url')
 }
 
 /** Decodes the header that `encodeCaller` produces. Returns undefined if the header is malformed. */

@@ -157,3 +157,8 @@ export function loadingFromArchive(name: string): TidemarkError {
 export function sealed(name: string): TidemarkError {
   return new TidemarkError('LEADER_NOT_AVAILABLE', `${name} accepts no records, because its topic is being deleted`, { outcome: 'failed' })
 }
+
+export function followerDiskFull(name: string, nodeId: number): TidemarkError {
+  const message = `${name} needs its replica on node ${nodeId} for min.insync.replicas, but the disk of that node is full`
+  return new TidemarkError('DISK_FULL', message, { retryAfterMs: 1000, outcome: 'failed' })
+}

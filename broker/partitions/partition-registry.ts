@@ -229,8 +229,9 @@ export class PartitionRegistry {
   keepOpening(view: MetadataView, health: DirectoryHealth): { close(): Promise<void> } {
     let pass: Promise<void> | undefined
     const timer = this.#runtime.timers.every(REOPEN_PERIOD_MS, () => {
-      // While the disk is full, a retry would only log the same error again.
-      if (this.failures().length === 0 || health.error !== undefined) return
+      // Without any space, a retry would only log the same error again.
+      if (this.failures().length === 0 || health.failure !== undefined) return
+      if (health.error !== undefined && !health.hasReserve('progress')) return
       pass ??= this.openAll(view.image).finally(() => {
         pass = undefined
       })

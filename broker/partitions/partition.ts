@@ -10,6 +10,7 @@ import { type ArchiveState, isTiered } from '../../controller/metadata/archives.
 import type { PartitionMetadata } from '../../controller/metadata/image.ts'
 import { establishedReplicas, minInsyncOf, requiredIsrSize } from '../../controller/metadata/lookup.ts'
 import type { BatchInspector } from '../../log/append-checks.ts'
+import { isProgressTopic } from '../../log/directory/reserve.ts'
 import type { Appended, LogListener, PartitionLog } from '../../log/partition-log.ts'
 import { isTransactionalBatch, patchBatch, readBaseOffset } from '../../protocol/records/batch-header.ts'
 import type { StoredMarker } from '../../protocol/records/control-batch.ts'
@@ -231,6 +232,14 @@ export class Partition implements LogListener, ParkingPlace {
     return this.#leader?.isr.length === this.#metadata.replicas.length && this.#highWatermark === this.#log.logEndOffset
   }
 
+  /** True on a follower that has all committed records, if too few of the other in-sync replicas have disk space to commit without it. */
+  get isNeededFollower(): boolean {
+    const { nodeId } = this.#host
+    const { isr, minIsr } = this.#insync()
+    if (this.isLeader || !(isr.includes(nodeId) || this.#metadata.elr.includes(nodeId))) return false
+    return isr.filter((id) => id !== nodeId && this.#host.hasRoom(id)).length < minIsr
+  }
+
   get isWaiting(): boolean {
     return this.#acks.size > 0
   }
@@ -315,11 +324,15 @@ export class Partition implements LogListener, ParkingPlace {
     if (isr.length < minIsr) throw errors.notEnoughReplicas(this.name, isr.length, minIsr)
   }
 
-  /** Appends one batch, and the log takes ownership of the buffer. If this throws a `TidemarkError`, nothing was appended. */
-  append(batch: Buffer, inspector?: BatchInspector): Appended {
+  /**
+   * Appends one batch, and the log takes ownership of the buffer. If this throws a `TidemarkError`, nothing was appended. With
+   * `usesReserve`, the batch may use the reserve of a full disk.
+   */
+  append(batch: Buffer, inspector?: BatchInspector, usesReserve = false): Appended {
     if (this.#sealedEpoch === this.leaderEpoch) throw errors.sealed(this.name)
     if (this.isMirrored) throw mirroredError(this.topic)
-    const appended = this.#log.append(batch, { leaderEpoch: this.leaderEpoch, inspector })
+    if (!usesReserve) this.#checkFollowerSpace()
+    const appended = this.#log.append(batch, { leaderEpoch: this.leaderEpoch, inspector, usesReserve })
     if (!appended.duplicate) {
       if (!isTransactionalBatch(batch)) this.#acknowledgedEnd = appended.lastOffset + 1
       this.#acks.appended(appended.lastOffset + 1, batch.length)
@@ -331,6 +344,7 @@ export class Partition implements LogListener, ParkingPlace {
   /** Appends a batch of a mirror's source at its own offset, which may leave a gap. The topic's limits do not apply. */
   appendMirrored(batch: Buffer, lateAppendMs = 0): void {
     if (this.#sealedEpoch === this.leaderEpoch) throw errors.sealed(this.name)
+    this.#checkFollowerSpace()
     const baseOffset = readBaseOffset(batch)
     patchBatch(batch, 0, baseOffset, this.leaderEpoch)
     // The mirror has verified the checksum.
@@ -510,6 +524,14 @@ export class Partition implements LogListener, ParkingPlace {
   #releaseArchived(): void {
     const state = this.#archiveState
     if (state !== undefined) this.#starts.release(Math.max(state.startOffset, state.localStartOffset))
+  }
+
+  /** Throws if a commit needs a follower whose disk is full. It stays in the ISR only for the writes that may use its reserve. */
+  #checkFollowerSpace(): void {
+    const { isr } = this.#leader ?? this.#metadata
+    const fullId = isr.find((id) => id !== this.#host.nodeId && !this.#host.hasRoom(id))
+    if (fullId !== undefined && this.#leader?.isShortOfSpace === true && !this.#log.isDiskFull && !isProgressTopic(this.topic))
+      throw errors.followerDiskFull(this.name, fullId)
   }
 
   /** Fails the requests that wait for a commit if the ISR is too small. Their records are in the log and may still be committed. */

@@ -4,7 +4,7 @@ import { NODE_PRODUCER_ID_MIN } from '../../protocol/records/batch-header.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import type { RequestContext } from '../access/request-context.ts'
 import type { PartitionServices } from '../partitions/services.ts'
-import { nodeContext } from './node-context.ts'
+import { forOutcomes, nodeContext } from './node-context.ts'
 import type { ProduceDeps } from './operations/produce.ts'
 import { type ProduceRequest, type ProduceResult, produce } from './operations/produce.ts'
 import type { ProducerPool } from './producer-pool.ts'
@@ -19,6 +19,8 @@ const NODE_TIMEOUT_MS = 10_000
 
 /** Added to the forwarding timeout, so that the leader can report its own timeout first. */
 const RESPONSE_GRACE_MS = 2000
+
+const NODE_WRITE: RouteOptions = { kind: 'write', timeoutMs: NODE_TIMEOUT_MS, retryMs: 0, hasWaited: true }
 
 export interface PartitionBatch extends Target {
   readonly batch: Buffer
@@ -57,7 +59,12 @@ export function appendIdempotent(context: RequestContext, broker: AppendDeps, ba
  * `writer` names the memory budget that the batch is charged to.
  */
 export function writeAsNode(broker: AppendDeps, writer: string, batch: PartitionBatch): Promise<number> {
-  return route(nodeContext(broker, writer), broker, batch, { kind: 'write', timeoutMs: NODE_TIMEOUT_MS, retryMs: 0, hasWaited: true })
+  return route(nodeContext(broker, writer), broker, batch, NODE_WRITE)
+}
+
+/** Like `writeAsNode`, for dead letters and results. */
+export function writeOutcomes(broker: AppendDeps, writer: string, batch: PartitionBatch): Promise<number> {
+  return route(forOutcomes(nodeContext(broker, writer)), broker, batch, NODE_WRITE)
 }
 
 /**

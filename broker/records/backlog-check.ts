@@ -27,8 +27,11 @@ export function backlogRefusal(
   partition: Partition,
   batch: Buffer,
   access: Access,
+  usesReserve = false,
 ): TidemarkError | undefined {
-  if (retention.refusesWrites(partition.topic) && !isExempt(partition, batch)) return retention.writeRefusal(partition.topic)
+  // On a full disk, retention refuses every topic that it holds. The reserve then bounds the writes that let workers finish.
+  const isRefused = retention.refusesWrites(partition.topic) && !(usesReserve && partition.log.isDiskFull)
+  if (isRefused && !isExempt(partition, batch)) return retention.writeRefusal(partition.topic)
   const limit = partition.config.backlogMaxRecords
   if (limit === Number.POSITIVE_INFINITY) return undefined
   if (partition.log.logEndOffset - partition.records.logStartOffset < limit || isExempt(partition, batch)) return undefined

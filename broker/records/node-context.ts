@@ -3,6 +3,9 @@ import { type Access, NODE_ACCESS } from '../access/access.ts'
 import type { RequestContext } from '../access/request-context.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 
+/** The client id of a node that writes the outcome of a job. Unlike other fields of a context, it reaches the leader of a forwarded write. */
+const OUTCOME_WRITER = 'job-outcomes'
+
 /**
  * Creates the request context for the node's own work. `purpose` takes the place of the peer address, so it selects the memory budget and
  * appears in error messages.
@@ -24,4 +27,13 @@ export function nodeContext(
     electionWaitMs: 0,
     isForwarded: false,
   }
+}
+
+/** Marks a node's context as that of dead letters or results. Workers cannot finish without them, so they may use the disk reserve. */
+export function forOutcomes(context: RequestContext): RequestContext {
+  return { ...context, clientId: OUTCOME_WRITER }
+}
+
+export function writesOutcomes(context: RequestContext): boolean {
+  return context.access === NODE_ACCESS && context.clientId === OUTCOME_WRITER
 }

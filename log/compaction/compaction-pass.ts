@@ -30,6 +30,7 @@ import type { SharedTime } from '../../runtime/shared-time.ts'
 import type { AbortedTransaction } from '../transactions/aborted-index.ts'
 import { cleanBatch, type CleaningCounts, type CleaningRules, YIELD_CHECK_RECORDS, readPlain } from './batch-cleaner.ts'
 import { batchChunks, beyondSegment, type PlacedBatch } from '../segments/batch-walk.ts'
+import { isProgressTopic } from '../directory/reserve.ts'
 import { abortedLookup, transactionalRange } from '../transactions/committed-reads.ts'
 import type { CompactionPace } from './compaction-pace.ts'
 import { type Cleanable, groupSegments, type SealedSegment } from './compaction-plan.ts'
@@ -132,7 +133,7 @@ export class CompactionPass {
     const superseded = spanOffsets > keys.keyCountMax && bitmap.memoryBytes > 0 ? bitmap : undefined
     const cleanEnd = await this.#buildKeyMap(keys, superseded)
     const rules = this.#rulesFor(keys, superseded, cleanEnd)
-    for (const group of groupSegments(segments, cleanEnd, this.#config.segmentBytes)) await this.#rewrite(group, rules)
+    for (const group of groupSegments(segments, cleanEnd, this.#parts.writer.segmentBytes)) await this.#rewrite(group, rules)
     return cleanEnd
   }
 
@@ -242,8 +243,9 @@ export class CompactionPass {
   }
 
   async #beginCopy(group: readonly SealedSegment[]): Promise<SegmentCopy> {
-    const { directory, health } = this.#parts
-    await health.checkFreeSpace(group.reduce((sum, { segment }) => sum + segment.sizeBytes, 0))
+    const { directory, health, topic } = this.#parts
+    const bytes = group.reduce((sum, { segment }) => sum + segment.sizeBytes, 0)
+    await health.checkFreeSpace(bytes, isProgressTopic(topic) ? 'compaction' : undefined)
     const { baseOffset } = (group[0] as SealedSegment).segment
     const generation = 1 + Math.max(...group.map(({ segment }) => segment.generation))
     return SegmentCopy.begin(this.#parts, new Segment(this.#parts, directory, baseOffset, 0, generation), this.#config.indexIntervalBytes)

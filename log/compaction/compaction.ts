@@ -19,6 +19,7 @@ import { invariant } from '../../runtime/invariant.ts'
 import { type CompactionCounts, type CompactionLimits, type CompactionParts, CompactionPass } from './compaction-pass.ts'
 import { type Cleanable, dirtyRatioOf, findCleanable, exceedsMaxLag } from './compaction-plan.ts'
 import { asStorageError } from '../directory/directory-health.ts'
+import { isProgressTopic } from '../directory/reserve.ts'
 
 export type CompactionResult = Readonly<CompactionCounts>
 
@@ -92,8 +93,9 @@ export class LogCompactor {
 
   /** Returns the dirty ratio below `highWatermark` if compaction is due, otherwise undefined. */
   async dirtyRatioIfDue(highWatermark: number): Promise<number | undefined> {
-    const { config, health, segments } = this.#parts
-    const isPossible = this.#failure === undefined && !this.#stop.signal.aborted && health.failure === undefined && !health.isFull
+    const { config, health, segments, topic } = this.#parts
+    const hasSpace = !health.isFull || (isProgressTopic(topic) && health.hasReserve('compaction'))
+    const isPossible = this.#failure === undefined && !this.#stop.signal.aborted && health.failure === undefined && hasSpace
     if (!isPossible || this.#running !== undefined || this.#pauseCount > 0 || !isCompacted(config())) return undefined
     const { removalCount } = segments
     return this.#guarded(() => this.#dirtyRatioIfDue(highWatermark)).catch((error: unknown) => {

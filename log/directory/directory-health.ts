@@ -2,8 +2,8 @@
  * Tracks whether a data directory is writable. It has three states:
  *
  * - Healthy.
- * - Full: appends fail with `DISK_FULL`, while reads and deletions continue. The state clears when space is freed. The node reports
- *   `missingBytes` to the controller, which moves leadership to nodes with free space.
+ * - Full: appends fail with `DISK_FULL` unless they may use the reserve (`reserve.ts`). Reads and deletions continue. The state clears
+ *   when space is freed. The node reports `missingBytes` to the controller, which moves leadership to nodes with free space.
  * - Failed, permanently: a write or fsync failed. The kernel may have dropped dirty pages, so nothing is retried or written again. Durable
  *   data can still be read.
  *
@@ -15,6 +15,7 @@ import { formatSize } from '../../protocol/units.ts'
 import { isError, thrownMessage } from '../../runtime/identity.ts'
 import { type Files, isOutOfFiles, type Runtime } from '../../runtime/runtime.ts'
 import { DiskLatency } from './disk-latency.ts'
+import { RESERVE_LEFT, type ReserveUse } from './reserve.ts'
 
 /** Interval between free space checks while the directory is full or being written. */
 const CHECK_EVERY_MS = 1000
@@ -48,6 +49,9 @@ export class DirectoryHealth {
   #full: TidemarkError | undefined
   /** Free bytes as of the last check, or 0 if a write has run out of space since. */
   #freeBytes = 0
+  /** The appends that are queued, and those that `#freeBytes` may not reflect. A second of appends can exceed the whole reserve. */
+  #queuedBytes = 0
+  #uncheckedBytes = 0
   #reportFullUntilMs = Number.NEGATIVE_INFINITY
   #nextCheckMs = 0
   #isChecking = false
@@ -90,25 +94,41 @@ export class DirectoryHealth {
     return Math.max(0, Math.min(this.#freeBytes - this.#resumeBytes, Number.MAX_SAFE_INTEGER))
   }
 
-  /** Throws if the directory is failed or full. */
-  checkWritable(): void {
+  /** Throws if the directory is failed, or if it is full and `bytes` do not fit into the part of the reserve that `use` may take. */
+  checkWritable(use?: ReserveUse, bytes = 0): void {
     if (this.#failure !== undefined) throw this.#failure
     this.#checkSpaceIfDue()
-    if (this.#full !== undefined) throw this.#full
+    if (this.#full !== undefined && (use === undefined || !this.hasReserve(use, bytes))) throw this.#full
+  }
+
+  hasReserve(use: ReserveUse, bytes = 0): boolean {
+    return this.#minFreeBytes > 0 && this.#freeBytes - this.#uncheckedBytes - bytes > this.#minFreeBytes * RESERVE_LEFT[use]
+  }
+
+  /** Called when a log queues an append. Checks the free space at once if the append may reach the reserve. */
+  queued(bytes: number): void {
+    this.#queuedBytes += bytes
+    this.#uncheckedBytes += bytes
+    if (this.#full !== undefined || this.#freeBytes < this.#minFreeBytes || this.#expectedFreeBytes >= this.#minFreeBytes) return
+    this.#nextCheckMs = 0
+    this.#checkSpaceIfDue()
+  }
+
+  /** Called when queued appends have been written or discarded. */
+  dequeued(bytes: number): void {
+    this.#queuedBytes -= bytes
   }
 
   checkNotFailed(): void {
     if (this.#failure !== undefined) throw this.#failure
   }
 
-  /** Throws `DISK_FULL` if writing `bytes` would reduce free space below the reserve (`limits.disk_min_free`). */
-  async checkFreeSpace(bytes: number): Promise<void> {
+  /** Throws `DISK_FULL` if writing `bytes` would reduce free space below the reserve, or below the part that `use` must leave. */
+  async checkFreeSpace(bytes: number, use?: ReserveUse): Promise<void> {
     const freeBytes = await this.#files.freeBytes(this.#path)
-    if (freeBytes - bytes >= this.#minFreeBytes) return
-    throw this.#fullError(
-      `${this.#path} has ${freeBytes} bytes free, but ${bytes} are needed and ${this.#minFreeBytes} are reserved`,
-      undefined,
-    )
+    const reservedBytes = Math.ceil(this.#minFreeBytes * (use === undefined ? 1 : RESERVE_LEFT[use]))
+    if (freeBytes - bytes >= reservedBytes) return
+    throw this.#fullError(`${this.#path} has ${freeBytes} bytes free, but ${bytes} are needed and ${reservedBytes} are reserved`, undefined)
   }
 
   fail(what: string, cause: unknown): void {
@@ -148,14 +168,19 @@ export class DirectoryHealth {
     }
   }
 
+  get #expectedFreeBytes(): number {
+    return Math.max(0, this.#freeBytes - this.#uncheckedBytes)
+  }
+
   /** Starts a free space check in the background if one is due. The previous result applies until it completes. */
   #checkSpaceIfDue(): void {
     const nowMs = this.#runtime.clock.monotonic()
     if (this.#isChecking || nowMs < this.#nextCheckMs) return
     this.#isChecking = true
     this.#nextCheckMs = nowMs + CHECK_EVERY_MS
+    const writtenBytes = this.#uncheckedBytes - this.#queuedBytes
     this.#files.freeBytes(this.#path).then(
-      (freeBytes) => this.#updateFreeBytes(freeBytes),
+      (freeBytes) => this.#updateFreeBytes(freeBytes, writtenBytes),
       // If free space cannot be determined, keep accepting appends. A write will detect a full disk.
       () => {
         this.#isChecking = false
@@ -163,9 +188,12 @@ export class DirectoryHealth {
     )
   }
 
-  #updateFreeBytes(freeBytes: number): void {
+  /** `writtenBytes` of the unchecked appends were written before the check began. */
+  #updateFreeBytes(measuredBytes: number, writtenBytes: number): void {
     this.#isChecking = false
-    this.#freeBytes = freeBytes
+    this.#freeBytes = measuredBytes
+    this.#uncheckedBytes -= writtenBytes
+    const freeBytes = this.#expectedFreeBytes
     const wasFull = this.#full !== undefined
     if (freeBytes >= (wasFull ? this.#resumeBytes : this.#minFreeBytes)) {
       this.#full = undefined

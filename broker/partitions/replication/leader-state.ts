@@ -121,6 +121,11 @@ export class LeaderState {
     return this.#elr.length > 0
   }
 
+  /** True if too few in-sync replicas have disk space to commit records. Replicas with a full disk may then stay in the ISR or join it. */
+  get isShortOfSpace(): boolean {
+    return this.#isr.filter((nodeId) => this.#rules.hasRoom(nodeId)).length < this.#minIsr
+  }
+
   get hasProposal(): boolean {
     return this.#proposal !== undefined
   }
@@ -277,13 +282,13 @@ export class LeaderState {
   /** True if the replica was recently caught up and is eligible to join the ISR. */
   #isJoining(nodeId: number): boolean {
     const progress = this.#progress.get(nodeId)
-    if (progress === undefined || !this.#mayJoin(nodeId, progress) || !this.#rules.hasRoom(nodeId)) return false
+    if (progress === undefined || !this.#mayJoin(nodeId, progress) || this.#isFullAndSpare(nodeId)) return false
     return this.#rules.clock.monotonic() - progress.caughtUpAtMs <= Math.min(JOIN_WAIT_MAX_MS, this.#rules.replicaLagMaxMs)
   }
 
   /** A replica on a degraded node joins only an ISR that cannot commit records without it. */
   #mayJoin(nodeId: number, { nodeEpoch, logStartOffset }: Progress): boolean {
-    if (this.#rules.isDegraded(nodeId) && this.#isr.length >= this.#minIsr) return false
+    if (this.#rules.isDegraded(nodeId) && !this.isShortOfSpace) return false
     return logStartOffset <= this.logStartOffsetMax && this.#rules.isEligible(nodeId, nodeEpoch)
   }
 
@@ -293,10 +298,14 @@ export class LeaderState {
     return countsFlushed ? progress.flushedOffset : progress.fetchOffset
   }
 
-  /** A replica with a full disk counts as lagging immediately, because it cannot catch up. */
+  #isFullAndSpare(nodeId: number): boolean {
+    return !this.#rules.hasRoom(nodeId) && !this.isShortOfSpace
+  }
+
+  /** A replica with a full disk counts as lagging immediately, unless the ISR needs it. Only then does it replicate into its reserve. */
   #isLagging(nodeId: number, nowMs: number): boolean {
     return (
-      !this.#rules.hasRoom(nodeId) || nowMs - (this.#progress.get(nodeId)?.caughtUpAtMs ?? this.#startedAtMs) > this.#rules.replicaLagMaxMs
+      this.#isFullAndSpare(nodeId) || nowMs - (this.#progress.get(nodeId)?.caughtUpAtMs ?? this.#startedAtMs) > this.#rules.replicaLagMaxMs
     )
   }
 

@@ -381,6 +381,8 @@ export class ReplicaFetcher {
     const step = stepFor(log, fetchOffset, result)
     switch (step.kind) {
       case 'append':
+        // The append fails on a full disk, which only this deletion can free.
+        if (log.isDiskFull) this.#followLogStart(followed, result.logStartOffset)
         followed.isSuspect = true
         if (result.expiredBelow !== undefined) log.compactor.noteExpired(result.expiredBelow)
         for (const batches of step.batches)
@@ -414,8 +416,13 @@ export class ReplicaFetcher {
         break
     }
     partition.applyLeaderOffsets(result.highWatermark, result.replicatedBelow)
-    if (result.logStartOffset > log.logStartOffset && result.logStartOffset <= log.flushedOffset)
-      log.deleteRecordsBefore(result.logStartOffset).catch((error: unknown) => this.#postpone(followed, TidemarkError.from(error)))
+    this.#followLogStart(followed, result.logStartOffset)
+  }
+
+  #followLogStart(followed: FetchState, offset: number): void {
+    const { log } = followed.partition
+    if (offset > log.logStartOffset && offset <= log.flushedOffset)
+      log.deleteRecordsBefore(offset).catch((error: unknown) => this.#postpone(followed, TidemarkError.from(error)))
   }
 
   /** Restarts an empty log with the batch that contains the leader's log start offset, which cannot be fetched from its base offset. */

@@ -23,7 +23,7 @@ import type { QueuePendingLetters } from '../../../protocol/gen/tidemark/v1/queu
 import { partitionForKey } from '../../../protocol/partitioner.ts'
 import type { AccessServices } from '../../access/services.ts'
 import type { AppendDeps } from '../../records/append.ts'
-import { withNodeStamp, writeAsNode } from '../../records/append.ts'
+import { withNodeStamp, writeOutcomes } from '../../records/append.ts'
 import { recordPortions } from '../../records/read-batches.ts'
 import { writableTarget } from '../../topics/dead-letter-target.ts'
 import { batchAt } from '../batch-at.ts'
@@ -181,7 +181,7 @@ export class DeadLetterWriter {
     const batch = (await compressToFit(plain, config.maxMessageBytes)) ?? plain
     patchProducer(batch, 0, { id: producerId, epoch: 0, baseSequence })
     await journal.begin(pending)
-    const baseOffset = await writeAsNode(this.#broker, 'dead letters', { topic: name, topicId, partition, batch })
+    const baseOffset = await writeOutcomes(this.#broker, 'dead letters', { topic: name, topicId, partition, batch })
     await journal.written(pending, baseOffset)
   }
 

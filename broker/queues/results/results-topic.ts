@@ -9,7 +9,7 @@ import { deadLetterTopicOptions } from '../../../protocol/jobs/dead-letters.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { RESULT_HEADERS, resultsTopics } from '../../../protocol/jobs/job-results.ts'
 import { allOf } from '../../../runtime/concurrently.ts'
-import { withNodeStamp, writeAsNode } from '../../records/append.ts'
+import { withNodeStamp, writeOutcomes } from '../../records/append.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import { logRangeOf, recordPortions } from '../../records/read-batches.ts'
 import { batchAt } from '../batch-at.ts'
@@ -121,7 +121,7 @@ export class ResultsTopic {
       const [builder, nowMs] = [new BatchBuilder(), time.atMost()]
       for (const outcome of members) builder.append(utf8Bytes(keyOf(queueId, outcome.offset)), outcome.result, nowMs, headersOf(outcome))
       const batch = builder.buildSync('none', { id, epoch: 0, baseSequence })
-      return writeAsNode(this.#broker, 'job results', { topic, topicId, partition, batch }).catch((error: unknown) =>
+      return writeOutcomes(this.#broker, 'job results', { topic, topicId, partition, batch }).catch((error: unknown) =>
         TidemarkError.from(error).code === 'OUT_OF_ORDER_SEQUENCE' ? undefined : refusalOf(error),
       )
     }

@@ -19,6 +19,7 @@ import type { PartitionServices } from '../../partitions/services.ts'
 import type { AppendOrder } from '../append-order.ts'
 import { type BacklogCheckDeps, backlogRefusal } from '../backlog-check.ts'
 import type { FirstBatches } from '../first-batches.ts'
+import { writesOutcomes } from '../node-context.ts'
 import { checkQueueDeletion, type QueueDeletionDeps } from '../queue-deletion-check.ts'
 import { BatchCheck, type InvalidRecord, lookupPendingError, requiresSchema, type SchemaCheckDeps } from '../schema-check.ts'
 import { checkTransactionalBatch } from '../transactional-batches.ts'
@@ -207,7 +208,7 @@ function appendOne(
     checkQueueDeletion(broker, partition)
     firstBatches?.check(entry, partition, broker.view.image)
     release = admit(context, broker, partition, bytes, hasWaited)
-    const appended = partition.append(entry.batch, check)
+    const appended = partition.append(entry.batch, check, writesOutcomes(context))
     if (isCompacted(partition.config))
       broker.partitions.keyPlacement.sample(
         broker.view.image.topics.get(entry.topic),
@@ -243,8 +244,8 @@ function appendOne(
   }
 }
 
-function checkBacklog({ access }: RequestContext, broker: ProduceDeps, partition: Partition, batch: Buffer): void {
-  const refusal = backlogRefusal(broker, partition, batch, access)
+function checkBacklog(context: RequestContext, broker: ProduceDeps, partition: Partition, batch: Buffer): void {
+  const refusal = backlogRefusal(broker, partition, batch, context.access, writesOutcomes(context))
   if (refusal === undefined) return
   broker.counters.backlogRefusedCount++
   throw refusal
