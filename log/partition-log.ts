@@ -25,6 +25,8 @@ import {
 import { buildMarker, type StoredMarker } from '../protocol/records/control-batch.ts'
 import { detachSlice } from '../protocol/buffers.ts'
 import { TidemarkError } from '../protocol/errors.ts'
+import { type Gaps, gapsBelow } from '../protocol/offset-gaps.ts'
+import { withWideGap } from './wide-gaps.ts'
 import { OFFSET_MAX } from '../protocol/ids.ts'
 import type { TopicConfig } from '../protocol/settings/topic-config.ts'
 import { invariant } from '../runtime/invariant.ts'
@@ -123,6 +125,7 @@ export class PartitionLog {
   readonly #epochs: LeaderEpochs
   #logEndOffset: number
   #lateAppendMs = 0
+  #wideGaps: Gaps
   /** Set when the log is closed or deleted. Appends then fail with this error. */
   #ended: TidemarkError | undefined
 
@@ -136,6 +139,7 @@ export class PartitionLog {
     this.#producers = recovered.producers
     this.#epochs = recovered.epochs
     this.#logEndOffset = recovered.logEndOffset
+    this.#wideGaps = recovered.wideGaps
     this.#segments = new LogSegments(parts, identity.directory, recovered)
     this.#writer = new LogWriter(this, parts, this.#segments, recovered.logEndOffset)
     this.#retention = new LogRetention(this, this.#segments, this.#writer, parts.time)
@@ -158,6 +162,11 @@ export class PartitionLog {
 
   get isDiskFull(): boolean {
     return this.#parts.health.isFull
+  }
+
+  /** The ranges of more than 2^31 offsets without a batch. */
+  get wideGaps(): Gaps {
+    return this.#wideGaps
   }
 
   /** Wall-clock time at which a batch with old timestamps (see `isLate`) was last appended, or 0 if there was none. */
@@ -347,6 +356,7 @@ export class PartitionLog {
     const end = { endOffset: this.#logEndOffset, latestEpoch: this.#epochs.latest, sparseBelow, leaderEpoch }
     const { baseOffset, epoch } = checkReplicatedBatch(batch, `${this.topic}-${this.partition}`, end, checkCrc)
     if (baseOffset > this.#logEndOffset) this.#segments.allowGapsBelow(sparseBelow)
+    this.#wideGaps = withWideGap(this.#wideGaps, this.#logEndOffset, baseOffset)
     this.#lateAppendMs = Math.max(this.#lateAppendMs, lateAppendMs)
     const producer = producerOf(batch)
     this.#epochs.assign(epoch, baseOffset)
@@ -602,6 +612,7 @@ export class PartitionLog {
     this.#writer.undo(offset, error)
     if (this.#logEndOffset === offset) return
     this.#logEndOffset = offset
+    this.#wideGaps = gapsBelow(this.#wideGaps, offset)
     this.#producers.truncate(offset)
     this.#epochs.truncateFromEnd(offset)
     this.#parts.tail.truncate(offset)

@@ -15,7 +15,8 @@ import type { Appended, LogListener, PartitionLog } from '../../log/partition-lo
 import { isTransactionalBatch, patchBatch, readBaseOffset } from '../../protocol/records/batch-header.ts'
 import type { StoredMarker } from '../../protocol/records/control-batch.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
+import { gapsBelow, mergeGaps } from '../../protocol/offset-gaps.ts'
+import { isCompacted, type TopicConfig } from '../../protocol/settings/topic-config.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import type { ByteBudget } from '../limits/backpressure.ts'
 import { type AckCondition, Acknowledgements } from './acknowledgements.ts'
@@ -133,9 +134,17 @@ export class Partition implements LogListener, ParkingPlace {
     return this.#archiveState
   }
 
-  /** The offsets that restores have skipped. */
+  /** The offsets that restores have skipped, here or in the source of a mirror. */
   get gaps(): ArchiveState['gaps'] {
-    return this.#archiveState?.gaps
+    return mergeGaps(this.#archiveState?.gaps, this.#log.wideGaps)
+  }
+
+  /**
+   * The gaps to store with an archive that ends at `endOffset`. Readers skip those, so the log must be unable to lose the batch after one.
+   * In a compacted log, a wide gap can have had records.
+   */
+  archivedGaps(endOffset: number): ArchiveState['gaps'] {
+    return mergeGaps(this.#archiveState?.gaps, isCompacted(this.#config) ? undefined : gapsBelow(this.#log.wideGaps, endOffset))
   }
 
   /** True if some retained records are only in the archive, or are about to be. */
