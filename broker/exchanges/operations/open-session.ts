@@ -53,6 +53,7 @@ class NodeSession implements Session, OpenSession {
   readonly #scope: Scope
   readonly #events: SessionEvents
   readonly #channels = new Set<SessionChannel>()
+  readonly #abandoned = Promise.withResolvers<void>()
   #unwatch: (() => void) | undefined
   #closing: Promise<void> | undefined
 
@@ -108,8 +109,13 @@ class NodeSession implements Session, OpenSession {
     this.#events.failed(ExchangeError.from(error))
   }
 
+  abandon(error: unknown): void {
+    this.#abandoned.resolve()
+    this.fail(error)
+  }
+
   close(): Promise<void> {
-    this.#closing ??= this.#close()
+    this.#closing ??= Promise.race([this.#close(), this.#abandoned.promise])
     return this.#closing
   }
 
