@@ -44,7 +44,7 @@ export async function purgeQueues(
       try {
         if (TidemarkError.is(position)) throw position
         const queueId = { group, topicId: metadata.topicId, partition }
-        const range = { from: position.logStartOffset, upTo: position.stableOffset, includesLeased }
+        const range = { from: position.logStartOffset, upTo: position.stableOffset, gaps: position.gaps, includesLeased }
         const purged = await broker.router.toLeader({ access }, await broker.queues.coordinatorOf(queueId), {
           kind: 'idempotent',
           permissions: [['delete', 'group', group]],

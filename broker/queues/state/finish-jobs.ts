@@ -1,4 +1,5 @@
 /** Decisions that finish or discard jobs without a worker. Pure. */
+import type { OffsetGaps } from '../../../protocol/gen/tidemark/v1/log.ts'
 import type { QueuePendingLetters } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { countOffsets, type Gaps, skipGap } from '../../../protocol/offset-gaps.ts'
 import { Draft } from './draft.ts'
@@ -124,6 +125,8 @@ export function expireOldJobs(
 export interface PurgedRange {
   readonly from: number
   readonly upTo: number
+  /** The gaps in the leader's log, which the metadata may lack. */
+  readonly gaps?: OffsetGaps | undefined
   /** Also discards leased jobs, except those that are acknowledged in an open transaction. */
   readonly includesLeased?: boolean | undefined
 }

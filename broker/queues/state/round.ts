@@ -1,4 +1,5 @@
 /** The messages of a round: the worker requests that a partition leader sends to the coordinator together, and the coordinator's response. */
+import type { OffsetGaps } from '../../../protocol/gen/tidemark/v1/log.ts'
 import type { AdvanceLeaseCall } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import type { Retirement } from '../../../protocol/gen/tidemark/v1/queues.ts'
@@ -89,6 +90,8 @@ export interface RoundRequest {
   readonly leader?: LeaderInfo | undefined
   readonly calls: readonly WorkerCall[]
   readonly scanned: ScannedRange
+  /** The gaps in the leader's log, which the metadata may lack. */
+  readonly gaps?: OffsetGaps | undefined
   /** The records that were scanned again to refill key backlogs, starting at the previous response's `rescanOffset`. */
   readonly rescanned?: ScannedRange | undefined
   /** The workers of the queue disagree on whether jobs are ordered by key. */

@@ -24,6 +24,7 @@ export function encodeDecideRequest(topic: string, place: QueueId, request: Roun
   return {
     ...place,
     topic,
+    gaps: request.gaps,
     calls: calls.map(({ worker, settlements, wanted, retirement, retryNow = false, reportsResults = false }) => ({
       worker,
       reportsResults,
@@ -93,6 +94,7 @@ export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
         wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart },
       })),
       scanned: { ...decodeRange({ from: seenFrom, upTo: seenUpTo, offsets, keys, digests, options, redriveDistances }), filtered },
+      gaps: message.gaps,
       isDedupeFull: message.isDedupeFull,
       policy: policy && { ...policy, ordering: ORDERINGS[policy.order as 0 | 1 | 2] ?? 'key' },
       rescanned: rescanned && decodeRange(rescanned),

@@ -45,8 +45,8 @@ export function createQueueCoordinatorService(broker: Broker): QueueCoordinatorS
     ),
     purge: handle(
       same,
-      (_, { queues }, { topic, upTo, logStartOffset: from, includesLeased, ...place }: PurgeQueueStateRequest) =>
-        queues.coordinator.purge(topic, place, { from, upTo, includesLeased }),
+      (_, { queues }, { topic, upTo, logStartOffset: from, gaps, includesLeased, ...place }: PurgeQueueStateRequest) =>
+        queues.coordinator.purge(topic, place, { from, upTo, gaps, includesLeased }),
       (purged) => ({ purged }),
     ),
     reset: handle(

@@ -17,6 +17,7 @@ import {
   RedrivenJobs,
   RetryRefusals,
 } from "./job_retries.ts";
+import { OffsetGaps } from "./log.ts";
 import { QueueAdvanceLease, QueueHold, QueueTotals, RankedQueue } from "./queue_records.ts";
 import { JobOrder, QueueFilter, QueueWarning, Retirement, Settlement } from "./queues.ts";
 
@@ -93,7 +94,11 @@ export interface DecideJobsRequest {
     | number
     | undefined;
   /** Absent if the caller runs an earlier version. */
-  advance?: AdvanceLeaseCall | undefined;
+  advance?:
+    | AdvanceLeaseCall
+    | undefined;
+  /** The gaps in the leader's log, which the metadata may lack. */
+  gaps?: OffsetGaps | undefined;
 }
 
 /** The partition leader's part of a round that concerns advance leases. */
@@ -435,7 +440,11 @@ export interface PurgeQueueStateRequest {
   upTo: number;
   logStartOffset: number;
   /** Also discard leased jobs, except those that are acknowledged in an open transaction. */
-  includesLeased?: boolean | undefined;
+  includesLeased?:
+    | boolean
+    | undefined;
+  /** The gaps in the leader's log, which the metadata may lack. */
+  gaps?: OffsetGaps | undefined;
 }
 
 /** The number of discarded jobs. */
@@ -479,7 +488,11 @@ export interface ReportRetentionRequest {
     | JobCutoff
     | undefined;
   /** The name of the topic. If present, the report only creates a missing queue, provisionally and at `log_start_offset`. */
-  provisionalTopic?: string | undefined;
+  provisionalTopic?:
+    | string
+    | undefined;
+  /** The gaps in the leader's log, which the metadata may lack. */
+  gaps?: OffsetGaps | undefined;
 }
 
 /** In the log of `leader_epoch`, all records below `offset` are older than `retention_ms`. */
@@ -631,6 +644,7 @@ function createBaseDecideJobsRequest(): DecideJobsRequest {
     redriveDistances: [],
     endOffset: undefined,
     advance: undefined,
+    gaps: undefined,
   };
 }
 
@@ -732,6 +746,9 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
     }
     if (message.advance !== undefined) {
       AdvanceLeaseCall.encode(message.advance, writer.uint32(274).fork()).join();
+    }
+    if (message.gaps !== undefined) {
+      OffsetGaps.encode(message.gaps, writer.uint32(282).fork()).join();
     }
     return writer;
   },
@@ -1003,6 +1020,14 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
             }
 
             message.advance = AdvanceLeaseCall.decode(reader, reader.uint32());
+            continue;
+          }
+          case 35: {
+            if (tag !== 282) {
+              break;
+            }
+
+            message.gaps = OffsetGaps.decode(reader, reader.uint32());
             continue;
           }
         }
@@ -3439,7 +3464,16 @@ export const KeptJob: MessageFns<KeptJob> = {
 };
 
 function createBasePurgeQueueStateRequest(): PurgeQueueStateRequest {
-  return { group: "", topic: "", topicId: "", partition: 0, upTo: 0, logStartOffset: 0, includesLeased: undefined };
+  return {
+    group: "",
+    topic: "",
+    topicId: "",
+    partition: 0,
+    upTo: 0,
+    logStartOffset: 0,
+    includesLeased: undefined,
+    gaps: undefined,
+  };
 }
 
 export const PurgeQueueStateRequest: MessageFns<PurgeQueueStateRequest> = {
@@ -3464,6 +3498,9 @@ export const PurgeQueueStateRequest: MessageFns<PurgeQueueStateRequest> = {
     }
     if (message.includesLeased !== undefined) {
       writer.uint32(56).bool(message.includesLeased);
+    }
+    if (message.gaps !== undefined) {
+      OffsetGaps.encode(message.gaps, writer.uint32(66).fork()).join();
     }
     return writer;
   },
@@ -3535,6 +3572,14 @@ export const PurgeQueueStateRequest: MessageFns<PurgeQueueStateRequest> = {
             }
 
             message.includesLeased = reader.bool();
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.gaps = OffsetGaps.decode(reader, reader.uint32());
             continue;
           }
         }
@@ -3732,6 +3777,7 @@ function createBaseReportRetentionRequest(): ReportRetentionRequest {
     createAtOffset: undefined,
     jobCutoff: undefined,
     provisionalTopic: undefined,
+    gaps: undefined,
   };
 }
 
@@ -3763,6 +3809,9 @@ export const ReportRetentionRequest: MessageFns<ReportRetentionRequest> = {
     }
     if (message.provisionalTopic !== undefined) {
       writer.uint32(74).string(message.provisionalTopic);
+    }
+    if (message.gaps !== undefined) {
+      OffsetGaps.encode(message.gaps, writer.uint32(82).fork()).join();
     }
     return writer;
   },
@@ -3850,6 +3899,14 @@ export const ReportRetentionRequest: MessageFns<ReportRetentionRequest> = {
             }
 
             message.provisionalTopic = reader.string();
+            continue;
+          }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.gaps = OffsetGaps.decode(reader, reader.uint32());
             continue;
           }
         }
