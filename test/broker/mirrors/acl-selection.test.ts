@@ -1,9 +1,9 @@
 /** The ACLs that a mirror copies never allow a request that the source denies. */
-import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { AclIndex, type AuthorizationRequest } from '../../../broker/access/acl-index.ts'
 import { selectAcls } from '../../../broker/mirrors/sync/acl-selection.ts'
 import { type Acl, accessKey } from '../../../controller/metadata/access.ts'
+import { fc } from '../../support/properties.ts'
 
 const ALLOW: Acl = {
   principal: 'User:a',
