@@ -1,12 +1,10 @@
 /** Compares what read_committed consumers of a source and of its copy see. */
 import {
   AT,
-  BATCH_HEADER_BYTES,
   isControl,
   isTransactional,
   readAttributes,
   readBaseOffset,
-  readBatchSize,
   readLastOffset,
   readProducerId,
   readRecordCount,
@@ -14,7 +12,7 @@ import {
   updateChecksum,
 } from '../../protocol/records/batch-header.ts'
 import { readMarker } from '../../protocol/records/control-batch.ts'
-import { importBatches } from './batches.ts'
+import { readSourceBatches } from './batches.ts'
 import { firstDifference } from './compare.ts'
 import type { FetchedPartition } from './source.ts'
 
@@ -24,15 +22,14 @@ export interface SourcePage {
   readonly aborted: ReadonlySet<Buffer>
 }
 
-/** Imports a response, and filters it like Kafka's consumer. That uses the source's producer ids, because two can have the same local id. */
-export function importPage({ records, aborted: listed = [] }: FetchedPartition): SourcePage {
-  const producerIds = producerIdsOf(records)
-  const page = { batches: importBatches(records), aborted: new Set<Buffer>() }
+/** Reads a response, and applies its list of aborted transactions like Kafka's consumer. */
+export function readPage({ records, aborted: listed = [] }: FetchedPartition): SourcePage {
+  const page = { batches: readSourceBatches(records), aborted: new Set<Buffer>() }
   const pending = listed.toSorted((a, b) => b.firstOffset - a.firstOffset)
   const aborting = new Set<number>()
   for (const batch of page.batches) {
-    const producerId = producerIds.get(readBaseOffset(batch))
-    if (producerId === undefined) continue
+    if (!isTransactional(readAttributes(batch))) continue
+    const producerId = readProducerId(batch)
     for (let next = pending.at(-1); next !== undefined && next.firstOffset <= readLastOffset(batch); next = pending.at(-1)) {
       aborting.add(next.producerId)
       pending.pop()
@@ -41,15 +38,6 @@ export function importPage({ records, aborted: listed = [] }: FetchedPartition):
     else if (aborting.has(producerId)) page.aborted.add(batch)
   }
   return page
-}
-
-/** The producer ids of the transactional batches, by base offset. The import validates the batches. */
-function producerIdsOf(records: Buffer): Map<number, number> {
-  const ids = new Map<number, number>()
-  for (let at = 0; records.length - at >= BATCH_HEADER_BYTES; at += Math.max(AT.magic, readBatchSize(records, at)))
-    if (records[at + AT.magic] === 2 && isTransactional(readAttributes(records, at)))
-      ids.set(readBaseOffset(records, at), readProducerId(records, at))
-  return ids
 }
 
 /** The same range of offsets in one of the clusters. */

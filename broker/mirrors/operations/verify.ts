@@ -11,7 +11,7 @@ import { visibleTo } from '../../access/topic-visibility.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import { THIS_NODE } from '../../records/router.ts'
-import { describeDifference, importPage, type SourcePage } from '../outcomes.ts'
+import { describeDifference, readPage, type SourcePage } from '../outcomes.ts'
 import { type Link, type VerifyMirrorRequest, type VerifyMirrorResponse, withLink } from '../services.ts'
 import { checkNotHidden, readOffsets, sourceError, type SourcePartition } from '../source.ts'
 import { beginChange } from './mirrors.ts'
@@ -130,7 +130,7 @@ async function fetchPage(
     const delayMs = Math.max(throttleMs, (1000 * (fetched?.records.length ?? 0)) / rate)
     if (delayMs > 0) await sleep(Math.min(DELAY_MAX_MS, Math.ceil(delayMs)), runtime.timers, signal)
     if (fetched === undefined) return undefined
-    const page = importPage(fetched)
+    const page = readPage(fetched)
     const first = page.batches.find((batch) => readLastOffset(batch) >= offset)
     if (first !== undefined && (isReadCommitted || readLastOffset(first) >= stableOffset)) return page
     if (fetched.error !== undefined || runtime.clock.monotonic() > deadlineMs) {
