@@ -132,7 +132,7 @@ export class ManifestWriter {
     const replacedManifest = this.name
     const paged = await this.#withPages(changed)
     const started = withStart(paged, this.partition.records.logStartOffset, node.time.atMost(), node.config.archive.keptMs)
-    const manifest = { ...started, topic: this.#describeTopic(), gaps: this.partition.gaps ?? started.gaps }
+    const manifest = { ...started, topic: this.#describeTopic(), gaps: this.partition.archivedGaps(started.endOffset) ?? started.gaps }
     // The time keeps the names in order if the topic's archive is disabled and enabled again within one epoch.
     this.#number = Math.max(this.#number + 1, node.time.atMost())
     const name = manifestName(this.leaderEpoch, this.#number)

@@ -68,7 +68,7 @@ export class PointManifests {
     const whole = withObjects(committed, await this.#uploadTail(Math.max(committed.endOffset, cut.stableOffset), cut.endOffset))
     const [pages, objects] = [whole.pages.filter(isNeeded), whole.objects.filter(isNeeded)]
     const endOffset = (objects.at(-1) ?? pages.at(-1))?.endOffset ?? 0
-    const { gaps } = writer.partition
+    const gaps = writer.partition.archivedGaps(endOffset)
     const manifest = { ...whole, gaps, pages, objects, startOffset, endOffset, purgedOffset: startOffset, startMoves: [], tail: [] }
     const name = manifestName(writer.leaderEpoch, number)
     // Even a failed request may store the object, and later points must not use an older manifest than the last one in the folder.
