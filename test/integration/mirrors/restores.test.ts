@@ -52,9 +52,14 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const { archive, mirrors, cluster } = restored.admin.admin
     await archive.restoreCluster()
     await expect.poll(() => restored.tm.admin.offsets('committed')).toMatchObject([{ lastStableOffset: 0n, highWatermark: 1n }])
-    // A replica that has never had the log loads it too.
+    // The next leader gets the open transaction by replication.
     const { nodeId } = await restored.leaderOf('committed')
-    if (restored.nodes.length > 1) await cluster.reassign('committed', 0, [(nodeId % 3) + 1])
+    if (restored.nodes.length > 1)
+      await cluster.reassign(
+        'committed',
+        0,
+        [1, 2, 3].filter((id) => id !== nodeId),
+      )
     await mirrors.promote('standby', { force: true, topics: ['promoted'] })
     await expect.poll(() => valuesOf(restored, 'promoted')).toEqual(['debit', 'credit'])
     await mirrors.update('standby', { from: sourceOf(source) })
