@@ -10,6 +10,7 @@ import type { BacklogWriter } from '../records/backlog-check.ts'
 import type { OffsetLookups } from '../records/offset-lookups.ts'
 import { DrainRate } from './drain-rate.ts'
 import type { Progress, TopicProgress } from './progress.ts'
+import { UnreadRecords } from './unread-records.ts'
 
 /** The range of the retry-after time, and its value while the drain rate is unknown. */
 const RETRY_MIN_MS = 10
@@ -46,6 +47,8 @@ export class PartitionBacklog {
   readonly #clock: Clock
   /** The slowest group first. */
   #groups = new Map<string, Measurement>()
+  /** By group. The key is undefined while the topic has none. */
+  readonly #unread = new Map<string | undefined, UnreadRecords>()
   /** The largest backlog below `offset`, which was the last stable offset. */
   #measured: { readonly records: number; readonly offset: number } | undefined
   #logEnd = { offset: -1, sinceMs: 0 }
@@ -94,7 +97,7 @@ export class PartitionBacklog {
     const groups: [string, Measurement][] = []
     for (const [group, partitions] of progress) {
       const { nextOffset, unfinished, blocked = 0, finished, finishedAhead = 0 } = partitions.get(partition) ?? NOT_STARTED
-      const unread = await this.#countRecords(nextOffset, stableOffset, lookups)
+      const unread = await this.#countRecords(group, nextOffset, stableOffset, lookups)
       // A queue still tracks deleted jobs until the next retention check.
       const records = Math.min(unfinished + Math.max(0, unread - finishedAhead), this.#countOffsets(0, stableOffset))
       const rate = this.#groups.get(group)?.rate ?? new DrainRate()
@@ -104,8 +107,13 @@ export class PartitionBacklog {
       groups.push([group, { records, blocked, rate, recordsPerUnit }])
     }
     groups.sort(([, a], [, b]) => b.records - a.records)
-    this.#measured = { records: groups[0]?.[1].records ?? (await this.#countRecords(0, stableOffset, lookups)), offset: stableOffset }
+    this.#measured = {
+      records: groups[0]?.[1].records ?? (await this.#countRecords(undefined, 0, stableOffset, lookups)),
+      offset: stableOffset,
+    }
     this.#groups = new Map(groups)
+    for (const group of this.#unread.keys())
+      if (group === undefined ? groups.length > 0 : !this.#groups.has(group)) this.#unread.delete(group)
     const offset = this.partition.log.logEndOffset
     if (offset !== this.#logEnd.offset) this.#logEnd = { offset, sinceMs: this.#clock.monotonic() }
   }
@@ -155,12 +163,9 @@ export class PartitionBacklog {
     return countOffsets(this.partition.gaps, Math.max(from, this.partition.records.logStartOffset), upTo)
   }
 
-  /** Excludes markers and aborted records, which a consumer may never commit past. Archived offsets all count, to avoid downloads. */
-  async #countRecords(from: number, endOffset: number, lookups: OffsetLookups): Promise<number> {
-    const { partition } = this
-    if (partition.log.transactions === undefined) return this.#countOffsets(from, endOffset)
-    const localFrom = Math.max(from, partition.log.logStartOffset)
-    const local = await (await lookups.transactional.load()).recordsFrom({ partition, endOffset, isUncommitted: false }, localFrom)
-    return this.#countOffsets(from, localFrom) + local.recordCount
+  /** Excludes markers and aborted records, which a consumer may never commit past. */
+  async #countRecords(group: string | undefined, from: number, endOffset: number, lookups: OffsetLookups): Promise<number> {
+    if (this.partition.log.transactions === undefined) return this.#countOffsets(from, endOffset)
+    return this.#unread.getOrInsertComputed(group, () => new UnreadRecords()).count(this.partition, from, endOffset, this.limit, lookups)
   }
 }
