@@ -21,6 +21,12 @@ export const SUPPORTED_ARGUMENTS: Readonly<Record<Named['kind'], readonly string
   ].map((name) => `x-${name}`),
 }
 
+/** The queue arguments that a node refuses, whereas it ignores an application's other unknown ones. The same test compares them. */
+export const REFUSED_ARGUMENTS: readonly string[] = [
+  ...'max-priority max-length-bytes consumer-timeout delayed-retry-type message-deduplication'.split(' '),
+  ...'max-age stream-max-segment-size-bytes'.split(' '),
+].map((name) => `x-${name}`)
+
 export function convertDefinitions(definitions: Definitions): { readonly amqp: AmqpConfiguration; readonly omitted: readonly string[] } {
   const conversion = new Conversion(definitions.policies)
   const exchanges = definitions.exchanges.filter(({ name }) => !BUILT_IN.test(name)).flatMap((one) => conversion.convert(one) ?? [])
@@ -70,7 +76,8 @@ class Conversion {
     if (!isQuorum) delete table['x-queue-type']
     if (!('x-dead-letter-exchange' in table)) delete table['x-dead-letter-routing-key']
     const omit = (name: string, effect: string): void => {
-      const advice = name in resource.arguments ? '; an application that still declares it fails' : ''
+      const isRefused = resource.kind === 'queue' && (name === 'x-overflow' || REFUSED_ARGUMENTS.includes(name))
+      const advice = isRefused && name in resource.arguments ? '; an application that still declares it fails' : ''
       this.omitted.push(`${name}=${JSON.stringify(table[name])} of ${titleOf(resource)}: ${effect}${advice}`)
       delete table[name]
     }
