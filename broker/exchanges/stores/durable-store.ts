@@ -9,7 +9,7 @@ import { DEFAULT_SETTINGS, type ManagedQueue, type Settings } from '../../queues
 import { purgeQueues } from '../../queues/operations/purge-queues.ts'
 import { UNLIMITED_ATTEMPTS } from '../../queues/state/attempts.ts'
 import type { SettlementOutcome } from '../../queues/state/round.ts'
-import { nodeContext } from '../../records/node-context.ts'
+import { forOutcomes, nodeContext } from '../../records/node-context.ts'
 import { openWriter } from '../../records/operations/open-writer.ts'
 import type { TopicWriter, WrittenRecord } from '../../records/topic-writer.ts'
 import { queueOptionsOf } from '../arguments.ts'
@@ -59,6 +59,7 @@ export class DurableStore implements HomeStore {
   readonly #context: RequestContext
   readonly #counter: MessageCounter
   #writer: TopicWriter | undefined
+  #letterWriter: TopicWriter | undefined
   /** The end of the log when the queue last had no unfinished jobs. */
   #drainedOffset = -1
 
@@ -70,15 +71,19 @@ export class DurableStore implements HomeStore {
     this.#counter = new MessageCounter(broker, this.#context, this.#name, queueOptionsOf(argumentsOf(queue)).lengthMax)
   }
 
-  async writer(): Promise<TopicWriter> {
+  async writer(isForDeadLetters = false): Promise<TopicWriter> {
     // With `auto_create_topics`, opening a writer would create a deleted topic again.
     this.#context.signal.throwIfAborted()
+    if (isForDeadLetters) {
+      this.#letterWriter ??= await openWriter(forOutcomes(this.#context), this.#broker, this.#name.topic)
+      return this.#letterWriter
+    }
     this.#writer ??= await openWriter(this.#context, this.#broker, this.#name.topic)
     return this.#writer
   }
 
-  async append(messages: readonly QueuedMessage[]): Promise<AppendResult[]> {
-    const writer = await this.writer()
+  async append(messages: readonly QueuedMessage[], areDeadLetters = false): Promise<AppendResult[]> {
+    const writer = await this.writer(areDeadLetters)
     const bytes = messages.reduce((sum, message) => sum + memoryOf(message), 0)
     return withCopyBudget(this.#broker, bytes, () => this.#write(writer, messages))
   }
