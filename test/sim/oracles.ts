@@ -60,6 +60,8 @@ export class Oracles {
   readonly topicIds = new Map<string, string>()
   /** Each increase of `#committed`, with the number of the check that has found it. */
   readonly #commits = new Map<string, { readonly offset: number; readonly check: number }[]>()
+  /** Where each restored log began to grow again: after its records, its gap and the markers of its open transactions. */
+  readonly #restoredEnds = new Map<string, number>()
   #checkCount = 0
   readonly #replicas = new WeakMap<Partition, Replica>()
   #newest: MetadataImage | undefined
@@ -165,8 +167,18 @@ export class Oracles {
     if (known === undefined) checkImage(image, this.acceptsLoss)
     if (before !== undefined) checkGrowth(before, image)
     if (this.#newest === undefined || image.version > this.#newest.version) {
+      this.#noteRestores(image)
       this.#newest = image
       this.#knowledge++
+    }
+  }
+
+  /** Only a restore creates a topic that already has archived offsets. */
+  #noteRestores({ topics }: MetadataImage): void {
+    for (const { name, topicId, archives } of topics.values()) {
+      if (this.#newest?.topics.get(name)?.topicId === topicId) continue
+      for (const [partition, { startOffset, endOffset }] of archives ?? [])
+        this.#restoredEnds.set(`${topicId}-${partition}`, Math.max(startOffset, endOffset))
     }
   }
 
@@ -225,10 +237,8 @@ export class Oracles {
     const topic = this.#newest?.topics.get(partition.topic)
     const state = topic?.topicId === partition.topicId ? topic.partitions[partition.partition] : undefined
     if (state === undefined || state.leaderEpoch !== partition.leaderEpoch || topic?.config.durability !== 'fsync') return
-    // Restored records start in the archive, from which an elected replica loads them. The offsets that the restore skips have no records.
-    const { restoredOffset = 0, gaps } = topic.archives?.get(partition.partition) ?? {}
-    const skipped = gaps?.ranges.find(({ startOffset, endOffset }) => startOffset <= restoredOffset && restoredOffset < endOffset)
-    if (committed <= (skipped?.endOffset ?? restoredOffset)) return
+    // Restored records start in the archive, from which an elected replica loads them.
+    if (committed <= (this.#restoredEnds.get(name) ?? 0)) return
     must(
       !state.isr.includes(node.nodeId) && (!state.elr.includes(node.nodeId) || this.damaged.has(node.nodeId)),
       () =>

@@ -108,7 +108,7 @@ export class Queues {
   /** Counts and drains the queues, and accounts for every message. The model must know the places of their records. */
   async audit(fillsDisks: boolean): Promise<void> {
     const world = this.#world
-    const names = (): string[] => [...this.site.cluster.image.topics.keys()]
+    const names = (): string[] => [...this.site.cluster.image.topology.queues.keys()]
     await world.until('the delay queues expire', () => !names().some((name) => name.startsWith(DELAY_PREFIX)))
     await world.eventually('no message is held', () => this.#requireNone(this.all, 'inFlight'))
     const reported = await world.eventually('the queues are counted', () => this.#count())
