@@ -221,10 +221,13 @@ export class LogSegments {
     deleteDelayMs: number,
   ): Promise<void> {
     invariant(this.areSealedAndAdjacent(removed), 'the replaced segments are sealed and adjacent in the log')
+    const at = this.#all.indexOf(removed[0] as Segment)
+    const { baseOffset: nextOffset } = this.#all[at + removed.length] as Segment
+    // The checkpoint's last segment must end at its recovery offset. Before a wide gap, compaction does not keep that segment's last batch.
+    if (this.#checkpoint.recoveryOffset < nextOffset) await this.checkpoint(flushedOffset)
     await this.#ensureCheckpointed(removed, flushedOffset)
     const marks = [...this.#marksWithout(removed), ...(replacement === undefined ? [] : [replacement.mark])]
-    const at = this.#all.indexOf(removed[0] as Segment)
-    this.allowGapsBelow((this.#all[at + removed.length] as Segment).baseOffset)
+    this.allowGapsBelow(nextOffset)
     await this.#commitSwap({
       ...this.#checkpoint,
       segments: marks.sort((a, b) => a.baseOffset - b.baseOffset),
