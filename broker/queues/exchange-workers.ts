@@ -1,7 +1,24 @@
 /** The workers that lease messages for a node's AMQP and STOMP clients. An id has the node's run and the metadata version of its creation. */
 import type { MetadataImage } from '../../controller/metadata/image.ts'
-import { isRunning } from '../../controller/metadata/topology-lookup.ts'
+import { consumersOf, isRunning } from '../../controller/metadata/topology-lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+
+/** Followed by the reason of the dead letter. Such a worker belongs to no node, and holds a message until its dead letter is written. */
+export const DEAD_LETTER_HOLDER_PREFIX = '_amqp-dead-'
+
+export function isExchangeWorker(worker: string): boolean {
+  return worker.startsWith('_amqp-')
+}
+
+export function isDeadLetterHolder(worker: string): boolean {
+  return worker.startsWith(DEAD_LETTER_HOLDER_PREFIX) && /^[\w-]{1,32}$/.test(worker)
+}
+
+/** The number of the queue's consumers on the worker's node. */
+export function consumerCountOf(image: MetadataImage, resource: string, worker: string): number {
+  const nodeId = Number(worker.split('-', 2)[1])
+  return consumersOf(image, resource).filter(({ node }) => node?.nodeId === nodeId).length
+}
 
 export function exchangeWorkerId({ nodes, version }: MetadataImage, nodeId: number, unique: string): string {
   return `_amqp-${nodeId}-${nodes.get(nodeId)?.nodeEpoch}-${unique}-${version}`

@@ -9,6 +9,7 @@ import type { TopicPartition } from '../../protocol/ids.ts'
 import { QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
+import { consumerCountOf } from './exchange-workers.ts'
 import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
 import { Deadlines } from '../limits/deadlines.ts'
@@ -197,6 +198,7 @@ export class Queues {
       readMemory,
       isPaused: groupConfigOf(view.image, group).paused,
       decide: (request) => this.#decide(partition.topic, queueId, request),
+      consumerCountOf: (worker) => consumerCountOf(view.image, partition.topic, worker),
       isAddedLater: () => this.#isAddedLater(queueId),
       shared: sharedQueue(
         { ...this.#sharedDeps, controller },

@@ -655,7 +655,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.QueueWarning.message": "A human-readable message that names the group and the partition, and describes the remedy.",
  "tidemark.v1.PeekJobsRequest": "The queue and partition to peek at.",
  "tidemark.v1.PeekJobsRequest.from_offset": "Omit the jobs below this offset. Earlier versions ignore this field and `state`.",
- "tidemark.v1.PeekJobsRequest.state": "Return only the jobs that are `blocked` by dependencies, `delayed`, `leased`, or still `unread` by the queue. `any` returns all. `ready` returns the jobs that can be leased, including the unread ones.",
+ "tidemark.v1.PeekJobsRequest.state": "Return only the jobs that are `blocked` by dependencies, `delayed`, `leased`, `dead`, or still `unread` by the queue. `any` returns all. `ready` returns the jobs that can be leased, including the unread ones.",
  "tidemark.v1.PeekJobsResponse": "The oldest unfinished jobs.",
  "tidemark.v1.PeekedJob": "An unfinished job.",
  "tidemark.v1.PeekedJob.state": "ready, delayed, leased or dead. If the request has a `state`, a job that waits for dependencies is blocked instead of ready.",

@@ -30,6 +30,7 @@ import { openAdvanceLease } from '../state/advance-lease.ts'
 import { DEFAULT_LEASE_RULES } from '../state/attempts.ts'
 import { DeadLetterMover, type DeadLetterMoverParts, type StateChange } from '../dead-letters/mover.ts'
 import { applyTimeouts, decideRound, refusedSettlements, type WorkerResult } from '../state/decide-round.ts'
+import { isDeadLetterHolder } from '../exchange-workers.ts'
 import { Draft } from '../state/draft.ts'
 import { deleteState, expireJobs, expireOldJobs, type PurgedRange, purge, restart } from '../state/finish-jobs.ts'
 import type { ScannedRange } from '../state/intake.ts'
@@ -625,7 +626,8 @@ function oldestOf(queue: QueueState, max: number, { fromOffset = 0, state: wante
       if (jobs.length >= max) return jobs
       const { attempts, reason, timeMs } = job
       const worker = job.state === 'leased' ? job.worker : ''
-      const state = wanted !== undefined && isBlocked(job) ? 'blocked' : job.state === 'ready' && timeMs > 0 ? 'delayed' : job.state
+      const own = isDeadLetterHolder(worker) ? 'dead' : job.state
+      const state = wanted !== undefined && isBlocked(job) ? 'blocked' : own === 'ready' && timeMs > 0 ? 'delayed' : own
       if (wanted === undefined || wanted === 'any' || wanted === state) jobs.push({ offset, attempts, worker, reason, state })
     }
   return jobs

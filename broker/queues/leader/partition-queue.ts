@@ -15,6 +15,7 @@ import type { ReadMemory } from '../../limits/read-memory.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { ParkedFetch, Purgatory } from '../../partitions/purgatory.ts'
 import type { DecodingFilter } from '../../records/decoding-filter.ts'
+import { ConsumerShares, type Poll } from '../consumer-shares.ts'
 import { AdvanceDelivery, reportOn } from './advance-delivery.ts'
 import { CoordinatorView } from './coordinator-view.ts'
 import type { ScannedRange } from '../state/intake.ts'
@@ -97,6 +98,8 @@ export interface PartitionQueueParts {
   readonly decide: (request: RoundRequest) => Promise<RoundResponse>
   /** Whether the queue is new and its partition was added after the group started. */
   readonly isAddedLater: () => Promise<boolean>
+  /** The number of AMQP and STOMP consumers that a node's worker serves. */
+  readonly consumerCountOf: (worker: string) => number
   readonly shared: SharedQueue
   readonly options: LeaderOptionsParts
   readonly createFilter: (conditions: readonly string[]) => DecodingFilter
@@ -115,6 +118,7 @@ export class PartitionQueue {
   readonly #policies: LeaderPolicies
   readonly #options: LeaderOptions
   readonly #advance: AdvanceDelivery
+  readonly #shares: ConsumerShares
   /** The pending worker requests, in order of arrival. */
   #calls: PendingCall[] = []
   /** The average size of the records in the last response that had any. */
@@ -137,6 +141,7 @@ export class PartitionQueue {
     this.#options = new LeaderOptions(parts.options, parts.clock, parts.log)
     this.#ordering = new OrderingMonitor(parts.clock)
     this.#advance = new AdvanceDelivery(parts, () => this.#submitOwn(EMPTY_CALL))
+    this.#shares = new ConsumerShares(parts, parts.consumerCountOf)
     this.usedMs = parts.clock.monotonic()
   }
 
@@ -179,8 +184,13 @@ export class PartitionQueue {
     if (request.isLeaving === true)
       for (const other of this.#calls)
         if (other.request.worker === request.worker && !changesQueue(other.request)) other.complete(EMPTY_RESPONSE)
-    const call = new PendingCall(request, this.usedMs, onResponse, () => this.#expire(call))
+    const respond: ResponseCallback = (response) => {
+      if (call.servesConsumers && !TidemarkError.is(response)) this.#shares.answered(this.#pollOf(call), response.jobs.length)
+      onResponse(response)
+    }
+    const call = new PendingCall(request, this.usedMs, respond, () => this.#expire(call))
     this.#calls.push(call)
+    if (request.wanted.max > 0) this.#shares.arrived(request.worker)
     // Interrupt any read that is waiting for memory, because the settled jobs' leases might expire during that wait.
     if (changesQueue(request)) this.#reader.stopWaiting()
     if (request.deadlineMs > this.usedMs) deadlines.add(call)
@@ -335,7 +345,7 @@ export class PartitionQueue {
     this.#unpark()
     try {
       while (this.#needsRound()) {
-        await this.#runRound()
+        await (this.#shares.gather(() => this.#pollsOf(this.#calls), this.#view.knownJobsMax) ?? this.#runRound())
         // Yield to the event loop, so that the calls that arrive meanwhile are batched into the next round.
         await nextTurn(this.#parts.timers)
       }
@@ -380,7 +390,7 @@ export class PartitionQueue {
       if (delivery !== undefined) return await delivery
       const round = Math.floor(random.float() * ROUND_IDS)
       const { response, sentMs } = await this.#callCoordinator(calls, {
-        calls: requests.map((request) => ({ ...request, wanted: this.#withRestOfBatch(request, calls.length, scanned) })),
+        calls: this.#workerCallsOf(calls, scanned),
         scanned,
         rescanned,
         isDedupeFull,
@@ -476,6 +486,8 @@ export class PartitionQueue {
     const mayLease = this.#mayHaveReadyJobs && (!this.#reader.isShortOfMemory || this.#mayWaitForMemory)
     let [settledCount, wantedCount, resultBytes] = [0, 0, 0]
     let pollsLeft = this.#view.knownJobsMax + SPARE_POLLS_MAX
+    // A node with unlimited credit must not keep the others out of the round.
+    let evenShare: number | undefined
     const nowMs = this.#parts.clock.monotonic()
     const calls: PendingCall[] = []
     for (const call of this.#calls) {
@@ -487,7 +499,8 @@ export class PartitionQueue {
       if ((mayWait && pollsLeft <= 0) || !this.#authorize(call)) continue
       if (mayWait && wanted.max > 0) pollsLeft--
       settledCount += settlements.length
-      wantedCount += wanted.max
+      if (call.servesConsumers) evenShare ??= this.#view.knownJobsMax / this.#pollsOf(this.#calls).length
+      wantedCount += call.servesConsumers ? Math.min(wanted.max, evenShare as number) : wanted.max
       resultBytes += resultBytesOf(call.request)
       calls.push(call)
     }
@@ -555,6 +568,24 @@ export class PartitionQueue {
     if (this.#leasesNothing) return { ...wanted, max: 0 }
     const fitting = this.#recordBytes === 0 ? wanted.max : Math.ceil(maxBytes / this.#recordBytes)
     return fitting < wanted.max ? { ...wanted, max: Math.max(1, fitting) } : wanted
+  }
+
+  #pollOf({ request }: PendingCall): Poll {
+    return { worker: request.worker, max: this.#leaseRequestOf(request).max }
+  }
+
+  #pollsOf(calls: readonly PendingCall[]): Poll[] {
+    return calls.filter((call) => call.servesConsumers && !call.isDone).map((call) => this.#pollOf(call))
+  }
+
+  /** The requests of a round, each limited to what its worker may lease. */
+  #workerCallsOf(calls: readonly PendingCall[], scanned: ScannedRange): WorkerCall[] {
+    const polls = calls.filter((call) => call.servesConsumers).map((call) => this.#pollOf(call))
+    const shares = this.#shares.divide(polls, (this.#view.status?.readyCount ?? 0) + scanned.jobs.length).values()
+    return calls.map(({ request, servesConsumers }) => {
+      const wanted = this.#withRestOfBatch(request, calls.length, scanned)
+      return { ...request, wanted: servesConsumers ? { ...wanted, max: shares.next().value as number } : wanted }
+    })
   }
 
   /**

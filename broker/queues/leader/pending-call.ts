@@ -1,6 +1,7 @@
 /** A worker's request from its arrival at the partition leader until its response. */
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import type { Deadline } from '../../limits/deadlines.ts'
+import { isExchangeWorker } from '../exchange-workers.ts'
 import { changesQueue, type JobRequest, type JobResponse } from './job-request.ts'
 
 export type ResponseCallback = (response: JobResponse | TidemarkError) => void
@@ -8,6 +9,8 @@ export type ResponseCallback = (response: JobResponse | TidemarkError) => void
 export class PendingCall implements Deadline {
   readonly request: JobRequest
   readonly arrivedMs: number
+  /** True if a node requests messages for its AMQP and STOMP consumers. Its other requests do not wait. */
+  readonly servesConsumers: boolean
   readonly #onResponse: ResponseCallback
   readonly #onExpiry: () => void
   /** True once the call has been completed or cancelled. */
@@ -25,6 +28,7 @@ export class PendingCall implements Deadline {
   constructor(request: JobRequest, arrivedMs: number, onResponse: ResponseCallback, onExpiry: () => void) {
     this.request = request
     this.arrivedMs = arrivedMs
+    this.servesConsumers = request.wanted.max > 0 && request.deadlineMs > arrivedMs && isExchangeWorker(request.worker)
     this.#onResponse = onResponse
     this.#onExpiry = onExpiry
   }

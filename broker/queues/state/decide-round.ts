@@ -58,6 +58,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
     leader?.epoch,
   )
   draft.nowMs = context.nowMs
+  draft.endOffset = request.endOffset
   const isLogContinuous = leader === undefined || acceptLeader(draft, leader, context)
   if (!endAdvanceLease(draft, request, isLogContinuous)) return { records: [], results: [], isDeferred: true }
   draft.keepsResults ||= request.calls.some(({ reportsResults }) => reportsResults)
@@ -81,7 +82,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
   if (isLogContinuous) takeIn(draft, request, context)
   const mayLease = isLogContinuous && isUpToDate(state, draft, request, context)
   const { leasesMax } = late ?? context
-  const leasing = { nowMs, rules, leasesMax, endOffset: request.endOffset }
+  const leasing = { nowMs, rules, leasesMax }
   const leased = mayLease ? leaseJobs(state, draft, request.calls, leasing, request.policy?.startsMax) : []
   if (mayLease && leasesMax > 0 && request.advance?.wanted !== undefined) grantAdvanceLease(state, draft, request.advance.wanted, rules)
   const results = request.calls.map((_, at) => ({ errors: errors[at] ?? [], leased: leased[at] ?? [] }))

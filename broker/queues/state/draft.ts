@@ -45,6 +45,10 @@ export class Draft {
   #takenCancellations: string[] | undefined
   /** The time of a decision that admits jobs, in milliseconds since 1970. */
   nowMs = 0
+  /** See `RoundRequest`. */
+  endOffset: number | undefined
+  /** The highest `Job.rank` so far, or 0. */
+  lastRank: number
   /** Whether the queue stores the outcomes of failed and superseded jobs. Once true, it stays true. */
   keepsResults: boolean
   /** See `RoundResponse`. */
@@ -65,6 +69,7 @@ export class Draft {
       this.#progress = copyProgress({ ...this.#progress, ...position, initialPartitionCount, fromEnd, isProvisional })
     }
     this.#trackedCount = state.trackedCount
+    this.lastRank = state.lastRank
     this.keepsResults = state.results.location !== undefined
     this.totals = { ...this.#progress.totals }
     this.backlogs = new Map(progress?.backlogs.map((backlog) => [backlog.key, backlog]))
@@ -140,6 +145,7 @@ export class Draft {
     }
     if (isAvailable(job)) this.#fresh.add(offset)
     else this.#fresh.delete(offset)
+    if (job?.rank !== undefined) this.lastRank = Math.max(this.lastRank, job.rank)
     if (job?.latest !== undefined) this.#addDigest(job.latest.digest, offset)
   }
 
@@ -223,7 +229,7 @@ export class Draft {
     const fresh = [...this.#fresh].sort((a, b) => a - b).filter((offset) => isWithinLimit !== undefined || this.#isOldest(offset, keys))
     const offsets = [...new Set([...known, ...fresh])].sort((a, b) => a - b)
     if (isWithinLimit !== undefined) return offsets.filter((offset) => isWithinLimit(this.job(offset)?.key ?? 0)).slice(0, max)
-    if (this.#progress.keying?.isLatest !== true && this.#state.lastRank === 0) return offsets.slice(0, max)
+    if (this.#progress.keying?.isLatest !== true && this.lastRank === 0) return offsets.slice(0, max)
     offsets.sort((a, b) => rankOf(a, this.job(a)) - rankOf(b, this.job(b)))
     const current = this.#progress.review === undefined ? offsets : offsets.filter((offset) => !mayBeOutdated(this.job(offset)))
     return current.slice(0, max).sort((a, b) => a - b)

@@ -1,10 +1,11 @@
 /** Leases the available jobs of a queue to a batch of worker requests. Pure. */
 import type { LeaseRules } from '../../../protocol/jobs/queue-rules.ts'
+import { isExchangeWorker } from '../exchange-workers.ts'
 import { firstFreeAttempt } from './advance-lease.ts'
 import { afterReject, isLastAttempt, UNLIMITED_ATTEMPTS } from './attempts.ts'
 import type { Draft } from './draft.ts'
 import { expiryOf } from './option-state.ts'
-import type { Job, QueueState } from './queue-state.ts'
+import { type Job, type QueueState, rankOf } from './queue-state.ts'
 import type { LeaseRequest, WorkerCall } from './round.ts'
 import { isSqsWorker, REQUEUE_AFTER_RECEIVES, rankAtBack } from './sqs-rules.ts'
 
@@ -16,8 +17,6 @@ export interface LeaseContext {
   /** Maximum number of jobs that are leased at a time. */
   readonly leasesMax: number
   readonly rules: LeaseRules
-  /** See `RoundRequest`. */
-  readonly endOffset?: number | undefined
 }
 
 export interface GrantedLease {
@@ -38,14 +37,16 @@ export function leaseJobs(
   state: QueueState,
   draft: Draft,
   calls: readonly WorkerCall[],
-  { nowMs, leasesMax, rules, endOffset = draft.nextOffset }: LeaseContext,
+  { nowMs, leasesMax, rules }: LeaseContext,
   startsMax = Number.POSITIVE_INFINITY,
 ): GrantedLease[][] {
   const wantedCount = calls.reduce((sum, { wanted }) => sum + wanted.max, 0)
   const max = Math.min(wantedCount, startsMax, leasesMax - state.counts.leased)
   const offsets = max > 0 ? draft.available(max) : []
+  // Other workers expect the jobs of a response in the order of their offsets.
+  if (draft.lastRank > 0 && calls.every(({ worker, wanted }) => wanted.max === 0 || isExchangeWorker(worker)))
+    offsets.sort((a, b) => rankOf(a, draft.job(a)) - rankOf(b, draft.job(b)))
   let at = 0
-  let rank = state.lastRank
   return calls.map(({ worker, wanted }) => {
     const { leaseMs } = wanted
     const isSqs = rules.sqsReceivesMax !== undefined && isSqsWorker(worker)
@@ -86,8 +87,7 @@ export function leaseJobs(
       }
       // After its last receive, a message keeps its place, so that a backlog does not delay its dead letter.
       const isRequeued = isSqs && held.attempts >= REQUEUE_AFTER_RECEIVES && !isLastAttempt(held)
-      if (isRequeued) rank = rankAtBack(endOffset, rank)
-      draft.set(offset, isRequeued ? { ...held, rank } : held)
+      draft.set(offset, isRequeued ? { ...held, rank: rankAtBack(draft) } : held)
       leased.push(grantedLeaseOf(offset, held))
     }
     return leased

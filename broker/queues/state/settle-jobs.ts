@@ -3,10 +3,12 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import type { LeaseRules } from '../../../protocol/jobs/queue-rules.ts'
 import { afterExpiry, afterReject, afterRelease, afterRetry, clearsSuspicion } from './attempts.ts'
 import type { Draft } from './draft.ts'
+import { afterExchangeRetry } from './exchange-rules.ts'
 import { withStack } from './job-stacks.ts'
 import { finishOverdue } from './option-decisions.ts'
 import { type Job, type QueueState, transactionKey } from './queue-state.ts'
 import type { Settlement, WorkerCall } from './round.ts'
+import { isDeadLetterHolder } from '../exchange-workers.ts'
 import { isWebhookWorker } from '../webhook-queues.ts'
 
 /** Maximum number of leases and backoffs that one decision expires. */
@@ -61,10 +63,12 @@ export function settle(
     case 'done-in-transaction':
       draft.set(offset, { ...job, transaction: outcome.transaction })
       break
-    case 'retry':
-      draft.set(offset, withStack(afterRetry(job, nowMs, outcome.delayMs, outcome.reason, rules), outcome.stack, draft.stackBytes))
+    case 'retry': {
+      const retried = withStack(afterRetry(job, nowMs, outcome.delayMs, outcome.reason, rules), outcome.stack, draft.stackBytes)
+      draft.set(offset, afterExchangeRetry(draft, job, retried, outcome.reason, nowMs))
       totals.failed++
       break
+    }
     case 'reject':
       draft.set(offset, withStack(afterReject(job, nowMs, outcome.reason), outcome.stack, draft.stackBytes))
       totals.failed++
@@ -102,6 +106,7 @@ export function expireDueJobs(state: QueueState, draft: Draft, nowMs: number, ru
     if (draft.isLost(offset)) draft.set(offset, undefined)
     else if (job.isCancelled === true) finishCancelled(draft, offset)
     else if (job.state === 'ready') draft.set(offset, { ...job, timeMs: 0 })
+    else if (isDeadLetterHolder(job.worker)) draft.set(offset, { ...job, timeMs: nowMs + job.leaseMs })
     else {
       // The worker of a webhook is a node, so its leases expire only if that node fails or cannot reach the coordinator.
       const isOutage = state.isRestartedLease(offset, job) || isWebhookWorker(job.worker)

@@ -1,4 +1,5 @@
 /** The rules that apply to the jobs that SQS clients receive, as opposed to the native workers of the same group. Pure. */
+import type { Draft } from './draft.ts'
 import type { Job } from './queue-state.ts'
 
 export const SQS_WORKER_PREFIX = '_sqs-'
@@ -11,7 +12,7 @@ export function isSqsWorker(worker: string): boolean {
 }
 
 /** A rank behind all records below `endOffset` and behind the job that has `lastRank`, but ahead of later records. */
-export function rankAtBack(endOffset: number, lastRank: number): number {
+export function rankAtBack({ nextOffset, endOffset = nextOffset, lastRank }: Draft): number {
   return Math.max(endOffset - 0.5, lastRank) * (1 + Number.EPSILON)
 }
 

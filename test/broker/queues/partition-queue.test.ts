@@ -48,6 +48,7 @@ function queueWith(time: VirtualTime, { checkLeadership = () => {}, batches = []
     deadlines: new Deadlines(time, time),
     readMemory: new ReadMemory(MIB, { clock: time, timers: time }),
     isAddedLater: () => Promise.resolve(false),
+    consumerCountOf: () => 0,
     shared: {
       name: { group: 'crew', topic: 'jobs' },
       isEnabled: () => false,

@@ -78,8 +78,10 @@ export interface MessageWork {
 export interface MessageSettlement {
   offset: number;
   attempt: number;
-  /** ack, requeue, release, defer or extend. */
+  /** ack, requeue, requeue-at-back, release, defer or extend. */
   action: string;
+  /** With defer: why the message is dead-lettered. Earlier versions omit and ignore it, and requeue the message after a delay. */
+  reason?: string | undefined;
 }
 
 /** A message in a queue. */
@@ -667,7 +669,7 @@ export const MessageWork: MessageFns<MessageWork> = {
 };
 
 function createBaseMessageSettlement(): MessageSettlement {
-  return { offset: 0, attempt: 0, action: "" };
+  return { offset: 0, attempt: 0, action: "", reason: undefined };
 }
 
 export const MessageSettlement: MessageFns<MessageSettlement> = {
@@ -680,6 +682,9 @@ export const MessageSettlement: MessageFns<MessageSettlement> = {
     }
     if (message.action !== "") {
       writer.uint32(26).string(message.action);
+    }
+    if (message.reason !== undefined) {
+      writer.uint32(34).string(message.reason);
     }
     return writer;
   },
@@ -719,6 +724,14 @@ export const MessageSettlement: MessageFns<MessageSettlement> = {
             }
 
             message.action = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.reason = reader.string();
             continue;
           }
         }

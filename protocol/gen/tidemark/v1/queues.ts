@@ -366,7 +366,7 @@ export interface PeekJobsRequest {
     | number
     | undefined;
   /**
-   * Return only the jobs that are `blocked` by dependencies, `delayed`, `leased`, or still `unread` by the queue. `any` returns all.
+   * Return only the jobs that are `blocked` by dependencies, `delayed`, `leased`, `dead`, or still `unread` by the queue. `any` returns all.
    * `ready` returns the jobs that can be leased, including the unread ones.
    */
   state?: string | undefined;
