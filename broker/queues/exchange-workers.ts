@@ -24,12 +24,17 @@ export function exchangeWorkerId({ nodes, version }: MetadataImage, nodeId: numb
   return `_amqp-${nodeId}-${nodes.get(nodeId)?.nodeEpoch}-${unique}-${version}`
 }
 
-/** Whether the worker's node has been fenced or restarted since the id was created. False for the worker of another protocol. */
+/**
+ * Whether the worker's node has lost its sessions since the id was created: it was fenced, restarted, or demoted for a broken link. False
+ * for the worker of another protocol.
+ */
 export function isFencedWorker(image: MetadataImage, worker: string): boolean {
   const match = /^_amqp-(\d+)-(\d+)-\w+(?:-(\d+))?$/.exec(worker)
   if (match === null) return false
   const [nodeId, nodeEpoch, version] = [Number(match[1]), Number(match[2]), Number(match[3] ?? 0)]
-  return !isRunning(image, { nodeId, nodeEpoch }) || version < (image.nodes.get(nodeId)?.fencedVersion ?? 0)
+  const node = image.nodes.get(nodeId)
+  const lostVersion = node?.degradation?.cause === 'broken-link' ? node.changedVersion : node?.fencedVersion
+  return !isRunning(image, { nodeId, nodeEpoch }) || version < (lostVersion ?? 0)
 }
 
 /** Call it before leasing messages. The error is retriable, because this node's metadata may lag. */
