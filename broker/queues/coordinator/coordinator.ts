@@ -5,13 +5,14 @@
  * The state is stored in the shards of `__queue_state` (`../../coordinator/shards.ts`). Workers send their requests to the partition leader
  * (`../leader/partition-queue.ts`), which calls the coordinator.
  */
+import type { OffsetGaps } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { gapsOf } from '../../../controller/metadata/archives.ts'
 import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import type { MetadataView } from '../../../controller/metadata-view.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
-import type { Gaps } from '../../../protocol/offset-gaps.ts'
+import { type Gaps, mergeGaps } from '../../../protocol/offset-gaps.ts'
 import { type LeaseRules, leaseRulesOf } from '../../../protocol/jobs/queue-rules.ts'
 import { isCompacted } from '../../../protocol/settings/topic-config.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
@@ -69,6 +70,8 @@ export type QueueShard = Shard<LiveQueue, QueueRecord>
 /** The result of a retention check on the leader of a partition. */
 export interface RetentionReport {
   readonly logStartOffset: number
+  /** The gaps in the leader's log, which the metadata may lack. */
+  readonly gaps?: OffsetGaps | undefined
   /** Retention will soon delete the records below this offset. */
   readonly atRiskOffset: number
   /** How long `atRiskOffset` stays valid unless it is reported again. */
@@ -214,7 +217,7 @@ export class QueueCoordinator {
       unfinishedMax: this.capacity(settings.unfinished, known?.trackedCount ?? 0, JOB),
       allowsBacklogs: allNodesSupport(view.image, 'key-backlogs'),
       isCompacted: config !== undefined && isCompacted(config),
-      gaps: this.#gapsOf(queueId),
+      gaps: this.#gapsOf(queueId, request.gaps),
       rules: this.#rulesOf(queueId),
     }
     const partitionCount = this.#partitionCount(topic)
@@ -365,7 +368,7 @@ export class QueueCoordinator {
   purge(topic: string, queueId: QueueId, range: PurgedRange): Promise<number> {
     return this.change(topic, queueId, (state, nowMs) => {
       if (range.includesLeased !== true) this.#checkReported(topic, state)
-      const { records, purged } = purge(state, range, nowMs, this.#gapsOf(queueId))
+      const { records, purged } = purge(state, range, nowMs, this.#gapsOf(queueId, range.gaps))
       return { records, respond: () => purged }
     })
   }
@@ -393,7 +396,7 @@ export class QueueCoordinator {
 
   async reportRetention(
     queueId: QueueId,
-    { logStartOffset, atRiskOffset, validMs, createAtOffset, jobCutoff, provisionalTopic }: RetentionReport,
+    { logStartOffset, gaps, atRiskOffset, validMs, createAtOffset, jobCutoff, provisionalTopic }: RetentionReport,
   ): Promise<void> {
     const key = queueKey(queueId)
     if (provisionalTopic !== undefined) {
@@ -408,12 +411,15 @@ export class QueueCoordinator {
       if (jobCutoff !== undefined) {
         queue.jobCutoff = jobCutoff
         const records = this.#isCurrent(queueId, jobCutoff)
-          ? expireOldJobs(queue.state, jobCutoff, createAtOffset, nowMs, this.#gapsOf(queueId))
+          ? expireOldJobs(queue.state, jobCutoff, createAtOffset, nowMs, this.#gapsOf(queueId, gaps))
           : []
         return { records, respond: () => undefined }
       }
       queue.retentionRisk = { offset: atRiskOffset, untilMs: nowMs + validMs }
-      return { records: expireJobs(queue.state, logStartOffset, createAtOffset, nowMs, this.#gapsOf(queueId)), respond: () => undefined }
+      return {
+        records: expireJobs(queue.state, logStartOffset, createAtOffset, nowMs, this.#gapsOf(queueId, gaps)),
+        respond: () => undefined,
+      }
     })
   }
 
@@ -459,8 +465,8 @@ export class QueueCoordinator {
     throw new TidemarkError('LEADER_NOT_AVAILABLE', message, { retryAfterMs: 100, outcome: 'failed' })
   }
 
-  #gapsOf({ topicId, partition }: QueueId): Gaps {
-    return gapsOf(topicById(this.#parts.view.image, topicId), partition)
+  #gapsOf({ topicId, partition }: QueueId, reported: Gaps): Gaps {
+    return mergeGaps(gapsOf(topicById(this.#parts.view.image, topicId), partition), reported)
   }
 
   /** Whether `jobs.retention.ms` is unchanged since the leader found the cutoff. */

@@ -400,6 +400,7 @@ export class PartitionQueue {
         concurrency: this.#policies.concurrency,
         pool: this.#policies.pool,
         logStartOffset: partition.records.logStartOffset,
+        gaps: partition.gaps,
         endOffset: partition.stableOffset,
         leader,
         round,
