@@ -42,7 +42,7 @@ export interface Taken extends LeasedMessage {
 /** The settlements of one request. */
 interface Batch {
   readonly worker: Worker
-  readonly entries: { readonly lease: Lease; readonly action: Action }[]
+  readonly entries: { readonly lease: Lease; readonly action: Action; readonly reason: string | undefined }[]
   readonly done: PromiseWithResolvers<void>
   lingerMs: number
 }
@@ -104,14 +104,14 @@ export class Leases {
   }
 
   /** Never rejects. If the settlement keeps failing, the lease expires and the message is redelivered. */
-  settle(lease: Lease, action: Action): Promise<void> {
+  settle(lease: Lease, action: Action, reason?: string): Promise<void> {
     let batch = this.#unsent.findLast(({ worker }) => worker === lease.worker)
     if (batch === undefined || batch.entries.length >= WORK_MESSAGES_MAX) {
       batch = { worker: lease.worker, entries: [], done: Promise.withResolvers(), lingerMs: LINGER_MAX_MS }
       this.#unsent.push(batch)
       this.#flushSoon()
     }
-    batch.entries.push({ lease, action })
+    batch.entries.push({ lease, action, reason })
     batch.lingerMs = Math.min(batch.lingerMs, LINGER_SHARE * (this.#broker.runtime.clock.monotonic() - lease.takenAtMs))
     return batch.done.promise
   }
@@ -152,7 +152,7 @@ export class Leases {
   }
 
   async #send(worker: Worker, batch: Batch | undefined, wanted: Partial<MessageWork>): Promise<LeasedMessage[]> {
-    const settlements = batch?.entries.map(({ lease: { offset, attempt }, action }) => ({ offset, attempt, action })) ?? []
+    const settlements = batch?.entries.map(({ lease: { offset, attempt }, action, reason }) => ({ offset, attempt, action, reason })) ?? []
     try {
       const leased = await this.#work(worker, { ...wanted, settlements })
       this.#complete(batch)
@@ -174,9 +174,9 @@ export class Leases {
   async #retire(worker: Worker, batch: Batch | undefined): Promise<void> {
     const { runtime } = this.#broker
     const settlements: MessageWork['settlements'] = []
-    for (const { lease, action } of batch?.entries ?? []) {
+    for (const { lease, action, reason } of batch?.entries ?? []) {
       if (action === 'release') this.#held.delete(lease)
-      else settlements.push({ offset: lease.offset, attempt: lease.attempt, action })
+      else settlements.push({ offset: lease.offset, attempt: lease.attempt, action, reason })
     }
     const held = [...this.#held].filter((lease) => lease.worker === worker).map(({ offset }) => offset)
     const received = [...new Set([...held, ...worker.inDoubt])]

@@ -1,17 +1,22 @@
 /** The storage of one queue. Everything else treats durable and temporary queues alike. */
 import type * as wire from '../../../protocol/gen/tidemark/v1/exchange_nodes.ts'
+import { DEAD_LETTER_HOLDER_PREFIX } from '../../queues/exchange-workers.ts'
 import type { Message } from '../message.ts'
 
 export type QueuedMessage = wire.QueuedMessage
 export type LeasedMessage = wire.LeasedMessage & { readonly message: QueuedMessage }
 
-/** `release` returns a message that no client has seen. `defer` requeues it after `DEFER_MS`. */
-export type Action = 'ack' | 'requeue' | 'release' | 'defer' | 'extend'
+/** A message whose dead letter is not written yet. */
+export type DeadMessage = LeasedMessage & { readonly worker: string }
+
+/** `release` returns a message that no client has seen. `defer` passes its lease to `deadLetterHolderOf`, where it does not expire. */
+export type Action = 'ack' | 'requeue' | 'requeue-at-back' | 'release' | 'defer' | 'extend'
 
 /** `full` is for a length limit, and from a `Store` for lack of memory. After an error, the message may have been stored. */
 export type AppendResult = 'stored' | 'full' | Error
 
 export const LEASE_MS = 30_000
+/** The time between two attempts to write a dead letter. */
 export const DEFER_MS = 5000
 /** How long the subscriber of a full temporary queue may block its publishers without acknowledging anything. */
 export const STUCK_MS = 60_000
@@ -38,6 +43,8 @@ export interface HomeStore extends Store {
   countHeld(): Promise<number>
   /** The first ready messages. */
   peek(max: number): Promise<LeasedMessage[]>
+  /** The messages that wait for their dead letters, in the order of their offsets. A page may be short. */
+  peekDead(fromOffset: number, max: number): Promise<DeadMessage[]>
   /** Requeues the messages of the workers that `isGone` selects. */
   recover(isGone: (worker: string) => boolean): Promise<void>
 }
@@ -49,6 +56,10 @@ export const NO_WORK: Omit<wire.MessageWork, 'worker'> = {
   endsPoll: false,
   retires: false,
   received: [],
+}
+
+export function deadLetterHolderOf({ reason = 'rejected' }: wire.MessageSettlement): string {
+  return DEAD_LETTER_HOLDER_PREFIX + reason
 }
 
 /** The size that counts against quotas. */
