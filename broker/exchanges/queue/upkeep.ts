@@ -168,6 +168,8 @@ export class Upkeep {
             : this.#leases.settle(taken.lease, 'release'),
         ),
       )
+      // The oldest message was requeued at the back, and expires when it reaches the head.
+      if (batch.every((taken) => expiryOf(options, taken) > cutoffMs)) return true
     }
   }
 

@@ -8,7 +8,6 @@ import { NO_JOBS, requestOf, routeWork } from '../../queues/operations/jobs.ts'
 import { DEFAULT_SETTINGS, type ManagedQueue, type Settings } from '../../queues/operations/managed-queues.ts'
 import { purgeQueues } from '../../queues/operations/purge-queues.ts'
 import { UNLIMITED_ATTEMPTS } from '../../queues/state/attempts.ts'
-import type { SettlementOutcome } from '../../queues/state/round.ts'
 import { forOutcomes, nodeContext } from '../../records/node-context.ts'
 import { openWriter } from '../../records/operations/open-writer.ts'
 import type { TopicWriter, WrittenRecord } from '../../records/topic-writer.ts'
@@ -19,10 +18,10 @@ import type { ExchangeDeps } from '../services.ts'
 import { withCopyBudget } from './copy-budget.ts'
 import { MessageCounter } from './message-counter.ts'
 import { messageOf, recordOf } from './message-records.ts'
+import { outcomeOf } from './outcomes.ts'
 import {
-  type Action,
   type AppendResult,
-  DEFER_MS,
+  type DeadMessage,
   type HomeStore,
   LEASE_MS,
   type LeasedMessage,
@@ -43,14 +42,6 @@ export const TOPIC_SETTINGS: Settings = {
 }
 
 const APPEND_RETRY_MS = 60_000
-
-const OUTCOMES: Readonly<Record<Action, SettlementOutcome>> = {
-  ack: { kind: 'done' },
-  requeue: { kind: 'retry', delayMs: 0, reason: 'the message was requeued' },
-  release: { kind: 'return' },
-  defer: { kind: 'retry', delayMs: DEFER_MS, reason: 'the message could not be dead-lettered' },
-  extend: { kind: 'extend', leaseMs: LEASE_MS },
-}
 
 export class DurableStore implements HomeStore {
   readonly #broker: ExchangeDeps
@@ -103,7 +94,11 @@ export class DurableStore implements HomeStore {
     const request = {
       ...requestOf({ ...this.#name, worker }, 0, { ...NO_JOBS, max, leaseMs: LEASE_MS, attemptsMax: UNLIMITED_ATTEMPTS }, waitMs),
       maxBytes: WORK_BYTES_MAX,
-      settlements: settlements.map(({ offset, attempt, action }) => ({ offset, attempt, outcome: OUTCOMES[action as Action] })),
+      settlements: settlements.map((settlement) => ({
+        offset: settlement.offset,
+        attempt: settlement.attempt,
+        outcome: outcomeOf(settlement),
+      })),
       isLeaving: endsPoll,
       retirement: retires ? { received } : undefined,
     }
@@ -134,6 +129,11 @@ export class DurableStore implements HomeStore {
   async peek(maxJobs: number): Promise<LeasedMessage[]> {
     const jobs = await peekJobs(this.#context, this.#broker, { ...this.#name, partition: 0, maxJobs, state: 'ready' })
     return jobs.map(({ record, attempts }) => this.#leased(record, attempts))
+  }
+
+  async peekDead(fromOffset: number, maxJobs: number): Promise<DeadMessage[]> {
+    const jobs = await peekJobs(this.#context, this.#broker, { ...this.#name, partition: 0, maxJobs, state: 'dead', fromOffset })
+    return jobs.map(({ record, attempts, worker }) => ({ ...this.#leased(record, attempts), worker }))
   }
 
   async recover(isGone: (worker: string) => boolean): Promise<void> {
