@@ -5,22 +5,20 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import type { QueueHomeResponse } from '../../../protocol/gen/tidemark/v1/exchange_nodes.ts'
 import type { StoredQueue } from '../../../protocol/gen/tidemark/v1/topology.ts'
 import { NODE_ACCESS } from '../../access/access.ts'
-import { accessOfOwner, isOwnerDeleted } from '../../access/owner-access.ts'
 import type { TaskSubject } from '../../limits/failing-tasks.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { Caller, RoutedCall } from '../../records/router.ts'
 import { type QueueOptions, queueOptionsOf } from '../arguments.ts'
 import { Batcher } from '../batcher.ts'
 import { argumentsOf } from '../fields.ts'
-import { resourceOf, titleOf } from '../names.ts'
-import { route, routingKeysOf } from '../routing.ts'
+import { titleOf } from '../names.ts'
 import { CALL_TIMEOUT_MS, type ExchangeDeps, type RemoteExchanges, type Usage } from '../services.ts'
 import { DurableStore } from '../stores/durable-store.ts'
 import { MemoryStore } from '../stores/memory-store.ts'
 import { type HomeCall, remoteStore } from '../stores/remote-store.ts'
 import { type AppendResult, type HomeStore, LEASE_MS, memoryOf, type QueuedMessage, type Store } from '../stores/store.ts'
 import type { TopologyClient } from '../topology-client.ts'
-import { deadLetterOf } from './dead-letters.ts'
+import { DeadLetterWriter } from './dead-letter-writer.ts'
 import { Deletion } from './deletion.ts'
 import { Dispatcher } from './dispatcher.ts'
 import { type Lease, Leases, type Taken } from './leases.ts'
@@ -31,8 +29,6 @@ import { Upkeep } from './upkeep.ts'
 const UNLIMITED_CREDIT = 2 ** 40
 /** Shorter than the timeout of the review that waits for it. */
 const CREDIT_TIMEOUT_MS = CALL_TIMEOUT_MS / 3
-/** Longer than an attempt to write a dead letter. Without another failure, the message was consumed, or dead-lettered by another node. */
-const DEAD_LETTER_WARNING_MS = 120_000
 
 export interface QueueHost {
   readonly broker: ExchangeDeps
@@ -54,7 +50,7 @@ export class LiveQueue implements QueueParts {
   readonly store: Store
   readonly dispatcher: Dispatcher
   readonly deletion: Deletion
-  readonly #host: QueueHost
+  readonly #deadLetters: DeadLetterWriter
   readonly #abort = new AbortController()
   /** The consumers have their own worker, so that their long poll does not delay `get` and the upkeep. */
   readonly #consumerLeases: Leases
@@ -74,7 +70,7 @@ export class LiveQueue implements QueueParts {
   constructor(host: QueueHost, stored: StoredQueue) {
     const { broker } = host
     const { signal } = this.#abort
-    this.#host = host
+    this.#deadLetters = new DeadLetterWriter(host, this)
     this.broker = broker
     this.stored = stored
     this.signal = signal
@@ -82,7 +78,7 @@ export class LiveQueue implements QueueParts {
     this.options = queueOptionsOf(argumentsOf(stored))
     this.subject = { name: titleOf('queue', stored), topic: stored.resource, isCurrent: () => !signal.aborted }
     if (stored.node === undefined) this.store = new DurableStore(broker, stored, signal)
-    else if (stored.node.nodeId === broker.config.nodeId) this.store = new MemoryStore(broker, host.usage, signal)
+    else if (stored.node.nodeId === broker.config.nodeId) this.store = new MemoryStore(broker, host.usage, stored.resource, signal)
     else this.store = remoteStore(broker, (call, retryMs) => this.#callHome(call, retryMs))
     this.#memoryWait = stored.node && new MemoryWait(this, this.store)
     this.#leases = new Leases(broker, this.store, signal)
@@ -146,21 +142,8 @@ export class LiveQueue implements QueueParts {
     }
   }
 
-  /** The message is acknowledged only after its dead letter is stored. Otherwise it returns to this queue. */
-  async drop(lease: Lease, message: QueuedMessage | undefined, reason: DeathReason): Promise<void> {
-    const { failingTasks, runtime } = this.broker
-    if (this.signal.aborted) return
-    try {
-      const isStored = message !== undefined && this.options.deadLetterExchange !== undefined && (await this.#deadLetter(message, reason))
-      this.#host.usage[isStored ? 'deadLettered' : 'discarded']++
-      failingTasks.succeeded('exchange-dead-letters', this.subject.name)
-    } catch (error) {
-      const untilMs = runtime.clock.monotonic() + DEAD_LETTER_WARNING_MS
-      const isCurrent = (): boolean => !this.signal.aborted && runtime.clock.monotonic() < untilMs
-      failingTasks.failed('exchange-dead-letters', { ...this.subject, isCurrent }, error)
-      return lease.holder.settle(lease, 'defer')
-    }
-    return lease.holder.settle(lease, 'ack')
+  drop(lease: Lease, message: QueuedMessage | undefined, reason: DeathReason): Promise<void> {
+    return this.#deadLetters.drop(lease, message, reason)
   }
 
   async credit(): Promise<number> {
@@ -185,7 +168,7 @@ export class LiveQueue implements QueueParts {
       return { count, leased: [] }
     }
     if ($case === 'count') return { count: await (store as HomeStore).countReady(), leased: [] }
-    if ($case === 'remaining') return { count: await upkeep.countRemaining(), leased: [] }
+    if ($case === 'remaining') return { count: await this.#countRemaining(upkeep), leased: [] }
     if ($case === 'recover') return upkeep.recover(value).then(() => ({ count: 0, leased: [] }))
     if (!(store instanceof MemoryStore)) throw invalidRequest(`${this.subject.name} is not temporary`)
     if ($case === 'append') return { count: store.appendOnce(value.nodeId, value.appendId, value.messages), leased: [] }
@@ -198,7 +181,9 @@ export class LiveQueue implements QueueParts {
     this.#leases.extendDue(nowMs)
     this.#consumerLeases.extendDue(nowMs)
     if (this.store instanceof MemoryStore) this.store.expireLeases()
-    void this.upkeep?.tick()
+    const { upkeep } = this
+    void upkeep?.tick()
+    void this.#deadLetters.tick(upkeep && (this.store as HomeStore))
   }
 
   /** Without a reason, the queue was deleted. */
@@ -206,6 +191,13 @@ export class LiveQueue implements QueueParts {
     this.#isDeleted = reason === undefined
     this.#upkeep?.close()
     this.#abort.abort(reason ?? new TidemarkError('UNKNOWN_TOPIC', `no ${this.subject.name}`))
+  }
+
+  /** A message that waits for its dead letter keeps the queue from being empty. */
+  async #countRemaining(upkeep: Upkeep): Promise<number> {
+    const count = await upkeep.countRemaining()
+    if (count > 0 || this.options.deadLetterExchange === undefined) return count
+    return (await (this.store as HomeStore).peekDead(0, 1)).length
   }
 
   async #write(batch: readonly Append[], areDeadLetters = false): Promise<void> {
@@ -240,32 +232,6 @@ export class LiveQueue implements QueueParts {
     // A review could wait for a dead letter that is behind this batch, so count without one.
     const room = this.options.lengthMax - (await this.#callHome({ $case: 'count', value: true })).count
     return room >= wanted ? room : room + (await this.credit())
-  }
-
-  /** Returns whether any queue has stored the dead letter. */
-  async #deadLetter(message: QueuedMessage, reason: DeathReason): Promise<boolean> {
-    const { view, guard, time } = this.broker
-    const { virtualHost, resource } = this.stored
-    await this.#host.topology.refresh()
-    const { letter, headers } = deadLetterOf(this, message, reason, time.now())
-    const routed = route(view.image, virtualHost, letter.exchange, routingKeysOf(letter.routingKey, headers), headers)
-    // A cycle without a rejection would never end.
-    const targets = [...routed].filter(([target]) => !letter.path.includes(target.resource))
-    const owned = view.image.topology.queues.get(resource) ?? this.stored
-    if (isOwnerDeleted(guard, owned)) throw invalidRequest('its owner was deleted; declare the queue again as another user')
-    const access = accessOfOwner(guard, owned)
-    access.check('read', 'topic', resource)
-    if (letter.exchange !== '') access.check('write', 'topic', resourceOf(virtualHost, letter.exchange))
-    for (const [target] of targets) access.check('write', 'topic', target.resource)
-    const results = await Promise.all(
-      targets.map(
-        ([target, delayMs]) => new Promise<AppendResult>((done) => this.#host.queueOf(target).append({ ...letter, delayMs }, done, true)),
-      ),
-    )
-    for (const result of results) if (typeof result !== 'string') throw result
-    if (this.options.keepsDeadLetters && (results.length === 0 || results.includes('full')))
-      throw invalidRequest('its dead-letter exchange routes to no queue, or to a full one')
-    return results.includes('stored')
   }
 
   async #callHome(call: HomeCall, retryMs = 2 * this.broker.router.failoverMs): Promise<QueueHomeResponse> {

@@ -20,7 +20,7 @@ export interface QueueParts {
   readonly signal: AbortSignal
   /** The number of messages that the consumers on all reachable nodes can take now. */
   credit(): Promise<number>
-  /** Dead-letters or discards a message, which may be omitted if there is no dead-letter exchange. Never rejects. */
+  /** Dead-letters or discards a message, which may be omitted if there is no dead-letter exchange. Resolves after one attempt. */
   drop(lease: Lease, message: QueuedMessage | undefined, reason: DeathReason): Promise<void>
 }
 

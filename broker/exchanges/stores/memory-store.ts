@@ -1,13 +1,14 @@
 /** A temporary queue, in the memory of its home node. It has leases like a durable queue, because a consumer can be on another node. */
 import type { MessageSettlement, MessageWork } from '../../../protocol/gen/tidemark/v1/exchange_nodes.ts'
-import { waitAtMost } from '../../../protocol/retry.ts'
 import { MinHeap } from '../../../runtime/min-heap.ts'
 import type { Timer } from '../../../runtime/runtime.ts'
-import { checkNotFenced } from '../../queues/exchange-workers.ts'
+import { ConsumerShares, type Poll } from '../../queues/consumer-shares.ts'
+import { checkNotFenced, consumerCountOf } from '../../queues/exchange-workers.ts'
 import { type ExchangeDeps, messageBytesMax, type Usage } from '../services.ts'
 import {
   type AppendResult,
-  DEFER_MS,
+  type DeadMessage,
+  deadLetterHolderOf,
   type HomeStore,
   LEASE_MS,
   type LeasedMessage,
@@ -21,8 +22,20 @@ const FULL_WARNING_MS = 60_000
 /** Timers cannot wait for months. */
 const TIMER_MAX_MS = 86_400_000
 
+interface Entry extends LeasedMessage {
+  /** The place in the queue, which starts as the offset. */
+  readonly order: number
+}
+
+interface PendingPoll extends Poll {
+  /** True if the request has settlements, so that it does not wait for messages. */
+  readonly isSettling: boolean
+  /** Responds with at most that many messages. */
+  end(max: number): void
+}
+
 interface Lease {
-  readonly entry: LeasedMessage
+  readonly entry: Entry
   readonly worker: string
   untilMs: number
 }
@@ -31,11 +44,15 @@ export class MemoryStore implements HomeStore {
   readonly #broker: ExchangeDeps
   readonly #usage: Usage
   readonly #signal: AbortSignal
-  readonly #ready = new MinHeap<{ readonly order: number; readonly entry: LeasedMessage }>()
+  readonly #ready = new MinHeap<Entry>()
   readonly #leases = new Map<number, Lease>()
+  /** The messages that wait for their dead letters. */
+  readonly #dead = new Map<number, DeadMessage>()
   readonly #delays = new Set<Timer>()
-  /** The functions that end the long polls, by worker, oldest first. */
-  readonly #polls = new Map<string, () => void>()
+  /** By worker, oldest first. */
+  readonly #polls = new Map<string, PendingPoll>()
+  readonly #shares: ConsumerShares
+  #isOffering = false
   /** The last append of each other node, for its retries. */
   readonly #appends = new Map<number, { readonly appendId: string; readonly count: number }>()
   #nextOffset = 0
@@ -44,16 +61,18 @@ export class MemoryStore implements HomeStore {
   /** When the queue's own messages first kept another one out. Reset whenever a message leaves. */
   #blockingSinceMs: number | undefined
 
-  constructor(broker: ExchangeDeps, usage: Usage, signal: AbortSignal) {
+  constructor(broker: ExchangeDeps, usage: Usage, resource: string, signal: AbortSignal) {
     this.#broker = broker
     this.#usage = usage
     this.#signal = signal
+    this.#shares = new ConsumerShares(broker.runtime, (worker) => consumerCountOf(broker.view.image, resource, worker))
     signal.addEventListener('abort', () => {
       for (const timer of this.#delays) timer.cancel()
       this.#leases.clear()
+      this.#dead.clear()
       void this.purge()
       this.#charge(-this.#bytes)
-      for (const end of this.#polls.values()) end()
+      for (const poll of this.#polls.values()) poll.end(0)
     })
   }
 
@@ -62,7 +81,7 @@ export class MemoryStore implements HomeStore {
   }
 
   get counts(): { readonly ready: number; readonly unacknowledged: number } {
-    return { ready: this.#ready.size, unacknowledged: this.#leases.size }
+    return { ready: this.#ready.size, unacknowledged: this.#leases.size + this.#dead.size }
   }
 
   get wasRecentlyFull(): boolean {
@@ -88,21 +107,15 @@ export class MemoryStore implements HomeStore {
   }
 
   async work({ worker, settlements, max, waitMs, endsPoll, retires, received }: MessageWork): Promise<LeasedMessage[]> {
-    if (endsPoll) this.#polls.get(worker)?.()
+    if (endsPoll) this.#polls.get(worker)?.end(0)
     for (const settlement of settlements) this.#settle(worker, settlement)
     if (retires) {
       const kept = new Set(received)
       this.#endLeases('release', (lease) => lease.worker === worker && !kept.has(lease.entry.offset))
     }
-    if (waitMs > 0 && settlements.length === 0 && this.#ready.size === 0) {
-      await waitAtMost(this.#broker.runtime.timers, waitMs, new Promise<void>((end) => this.#polls.set(worker, end)))
-      this.#polls.delete(worker)
-    }
-    try {
-      return max > 0 ? this.#lease(worker, max) : []
-    } finally {
-      if (this.#ready.size > 0) this.#wakeOne()
-    }
+    if (max === 0) return []
+    this.#shares.arrived(worker)
+    return waitMs > 0 ? this.#poll({ worker, max }, waitMs, settlements.length > 0) : this.#lease(worker, max)
   }
 
   async purge(): Promise<void> {
@@ -114,13 +127,18 @@ export class MemoryStore implements HomeStore {
   }
 
   async countHeld(): Promise<number> {
-    return this.#leases.size
+    return this.counts.unacknowledged
   }
 
   async peek(max: number): Promise<LeasedMessage[]> {
     const entries = this.#pop(max)
-    for (const entry of entries) this.#ready.add({ order: entry.offset, entry })
+    for (const entry of entries) this.#ready.add(entry)
     return entries
+  }
+
+  async peekDead(fromOffset: number, max: number): Promise<DeadMessage[]> {
+    const later = this.#dead.values().filter(({ offset }) => offset >= fromOffset)
+    return [...later].sort((a, b) => a.offset - b.offset).slice(0, max)
   }
 
   async recover(isGone: (worker: string) => boolean): Promise<void> {
@@ -145,11 +163,49 @@ export class MemoryStore implements HomeStore {
       }
       this.#charge(memoryOf(message))
       const copy = detached(message)
-      const enqueue = (): void => this.#push({ offset: this.#nextOffset++, attempt: 0, enqueuedMs: this.#broker.time.now(), message: copy })
+      const enqueue = (): void => {
+        const offset = this.#nextOffset++
+        this.#push({ offset, order: offset, attempt: 0, enqueuedMs: this.#broker.time.now(), message: copy })
+      }
       if (message.delayMs > 0) this.#after(message.delayMs, enqueue)
       else enqueue()
     }
     return messages.length
+  }
+
+  #poll(poll: Poll, waitMs: number, isSettling: boolean): Promise<LeasedMessage[]> {
+    const { promise, resolve } = Promise.withResolvers<LeasedMessage[]>()
+    const respond = (max: number): LeasedMessage[] => {
+      const leased = max > 0 ? this.#lease(poll.worker, max) : []
+      this.#shares.answered(poll, leased.length)
+      return leased
+    }
+    const end = (max: number): void => {
+      timer.cancel()
+      this.#polls.delete(poll.worker)
+      resolve(Promise.try(respond, max))
+    }
+    const timer = this.#broker.runtime.timers.after(waitMs, () => end(0))
+    this.#polls.get(poll.worker)?.end(0)
+    this.#polls.set(poll.worker, { ...poll, isSettling, end })
+    void this.#offer()
+    return promise
+  }
+
+  /** Divides the ready messages among the polls. */
+  async #offer(): Promise<void> {
+    if (this.#isOffering) return
+    this.#isOffering = true
+    // The messages of one append are divided together.
+    await Promise.resolve()
+    while (this.#ready.size > 0 && this.#polls.size > 0) {
+      const polls = [...this.#polls.values()]
+      const gathering = this.#shares.gather(() => polls, this.#ready.size)
+      if (gathering !== undefined) await gathering
+      else for (const [at, share] of this.#shares.divide(polls, this.#ready.size).entries()) if (this.#ready.size > 0) polls[at]?.end(share)
+    }
+    for (const poll of this.#polls.values()) if (poll.isSettling) poll.end(0)
+    this.#isOffering = false
   }
 
   #lease(worker: string, max: number): LeasedMessage[] {
@@ -160,7 +216,13 @@ export class MemoryStore implements HomeStore {
     return leased
   }
 
-  #settle(worker: string, { offset, attempt, action }: MessageSettlement): void {
+  #settle(worker: string, settlement: MessageSettlement): void {
+    const { offset, attempt, action } = settlement
+    const dead = this.#dead.get(offset)
+    if (dead?.worker === worker) {
+      this.#dead.delete(offset)
+      return this.#charge(-memoryOf(dead.message))
+    }
     const lease = this.#leases.get(offset)
     if (lease?.worker !== worker || lease.entry.attempt !== attempt) return
     if (action === 'extend') {
@@ -170,7 +232,8 @@ export class MemoryStore implements HomeStore {
     const { entry } = lease
     this.#leases.delete(offset)
     if (action === 'ack') this.#charge(-memoryOf(entry.message))
-    else if (action === 'defer') this.#after(DEFER_MS, () => this.#push(entry))
+    else if (action === 'defer') this.#dead.set(offset, { ...entry, worker: deadLetterHolderOf(settlement) })
+    else if (action === 'requeue-at-back') this.#push({ ...entry, order: this.#nextOffset++ })
     else this.#push(action === 'release' ? { ...entry, attempt: attempt - 1 } : entry)
   }
 
@@ -178,19 +241,15 @@ export class MemoryStore implements HomeStore {
     for (const lease of this.#leases.values()) if (isEnded(lease)) this.#settle(lease.worker, { ...lease.entry, action })
   }
 
-  #push(entry: LeasedMessage): void {
-    this.#ready.add({ order: entry.offset, entry })
-    this.#wakeOne()
+  #push(entry: Entry): void {
+    this.#ready.add(entry)
+    if (this.#polls.size > 0 && !this.#isOffering) void this.#offer()
   }
 
-  #wakeOne(): void {
-    this.#polls.values().next().value?.()
-  }
-
-  #pop(max: number): LeasedMessage[] {
-    const entries: LeasedMessage[] = []
+  #pop(max: number): Entry[] {
+    const entries: Entry[] = []
     for (let bytes = 0; entries.length < max && bytes < WORK_BYTES_MAX && this.#ready.first !== undefined;) {
-      const { entry } = this.#ready.first
+      const entry = this.#ready.first
       this.#ready.removeFirst()
       bytes += memoryOf(entry.message)
       entries.push(entry)

@@ -435,14 +435,17 @@ it('a connection that stays blocked causes a warning', () =>
     expect(warnings()).toEqual([])
   }))
 
-it('the warning about a failed dead letter ends after a consumer has acknowledged the message', () =>
+it('a failed dead letter keeps its queue from being empty, and its warning ends with the queue', () =>
   play(OPTIONS, async (scenario) => {
     const session = await declare(scenario, { 'x-dead-letter-exchange': 'missing', 'x-dead-letter-strategy': 'at-least-once' })
     const { failingTasks } = brokerOf(scenario.node(2))
     void session.publish(QUEUE, 'a')
-    void session.consume(QUEUE, 1, ({ tag }) => void session.call((channel) => channel.settle(tag, false, tag === 1 ? 'reject' : 'ack')))
+    void session.consume(QUEUE, 1, ({ tag }) => void session.call((channel) => channel.settle(tag, false, 'reject')))
     await scenario.until('the task fails', () => failingTasks.list().length > 0)
-    await scenario.until('the warning ends', () => failingTasks.list().length === 0, 130_000)
+    await scenario.cluster.run(remove(await open(scenario, 3), 'if-empty'))
+    expect(exists(scenario)).toBe(true)
+    await scenario.cluster.run(remove(session, 'always'))
+    await scenario.until('the warning ends', () => failingTasks.list().length === 0)
   }))
 
 /** Fills the queue, and has a consumer on its home process the messages after the first `heldCount` one at a time. */
