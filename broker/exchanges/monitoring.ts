@@ -35,10 +35,15 @@ export const METRICS: Metrics<ExchangeMonitoringDeps> = [
       help: 'Memory of the messages in temporary queues',
       read: ({ lazyExchanges }) => lazyExchanges.loaded.usage.temporaryBytes,
     },
+    {
+      name: 'tidemark_exchange_unacknowledged_bytes',
+      help: 'Memory of the unacknowledged deliveries',
+      read: ({ lazyExchanges }) => lazyExchanges.loaded.usage.retainedBytes,
+    },
   ]),
 ]
 
-function counter(name: string, field: keyof Usage, help: string) {
+function counter(name: string, field: Exclude<keyof Usage, 'memoryWaiters'>, help: string) {
   return { name, help, type: 'counter', read: ({ lazyExchanges }: ExchangeMonitoringDeps) => lazyExchanges.loaded.usage[field] } as const
 }
 
@@ -61,6 +66,12 @@ export function healthWarnings(access: Access, { lazyExchanges }: ExchangeMonito
         ? 'is blocking its publishers for lack of memory; consume faster, make it durable, or raise limits.state_memory'
         : undefined,
   })
+  const waitingCount = lazyExchanges.loaded.usage.memoryWaiters.size
+  if (waitingCount > 0)
+    warnings.push({
+      code: 'CONSUMERS_BLOCKED',
+      message: `unacknowledged messages fill their memory, and block ${waitingCount} of the AMQP and STOMP consumers; set a prefetch limit, or raise limits.state_memory`,
+    })
   const message = `unwritten messages block ${blockedCount} of the AMQP and STOMP connections; check for full queues, full backlogs and offline partitions`
   return blockedCount === 0 ? warnings : [...warnings, { code: 'PUBLISHERS_BLOCKED', message }]
 }

@@ -45,8 +45,10 @@ export class Usage {
   /** The messages of open transactions. */
   uncommittedBytes = 0
   temporaryBytes = 0
-  /** Unacknowledged messages that are kept in case they are dead-lettered. */
+  /** Unacknowledged deliveries, and the messages that are kept in case they are dead-lettered. */
   retainedBytes = 0
+  /** Wake the consumers that wait for `retainedBytes` to fall. */
+  readonly memoryWaiters: Set<() => void> = new Set()
   published = 0
   unroutable = 0
   refused = 0

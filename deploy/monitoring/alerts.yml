@@ -416,6 +416,15 @@ groups:
           summary: "AMQP or STOMP publishers are blocked."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#blocked-publishers"
 
+      - alert: TidemarkConsumersBlocked
+        expr: max by (cluster) (tidemark_node_warning{code="CONSUMERS_BLOCKED"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "AMQP or STOMP consumers are waiting for memory."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#blocked-consumers"
+
       - alert: TidemarkWebhookBlocked
         expr: max by (cluster, subscription) (tidemark_push_blocked) == 1
         for: 5m

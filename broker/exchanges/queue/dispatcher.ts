@@ -11,7 +11,7 @@ const END_POLL_RETRY_MS = 100
 
 export interface Consumer {
   readonly id: string
-  /** The number of further messages that its prefetch limits allow. */
+  /** The number of further messages that its prefetch limits and the node's memory allow. */
   credit(): number
   /** False while its connection is congested or over its quota. */
   isReady(): boolean

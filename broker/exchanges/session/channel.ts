@@ -4,7 +4,7 @@ import { CONSUMER_RULES, checkArguments } from '../arguments.ts'
 import type { FieldTable, Message } from '../message.ts'
 import { queueNameOf } from '../names.ts'
 import { ExchangeError } from '../operations/exchange-error.ts'
-import { messageBytesMax } from '../services.ts'
+import { isReserveFull } from '../queue/delivery-memory.ts'
 import type * as types from '../session-types.ts'
 import { Consumers } from './consumers.ts'
 import { changeBinding, declareExchange, deleteExchange } from './declare-exchanges.ts'
@@ -96,11 +96,10 @@ export class SessionChannel implements types.Channel {
 
   get(name: string, noAck: boolean): ReturnType<types.Channel['get']> {
     return this.#run(async () => {
-      const { broker, node } = this.#scope
       await this.#awaitConsumeQuota()
       const queue = this.#scope.queue('read', name)
       this.#scope.authorizeGroup('read', queue.stored)
-      if (!noAck && queue.options.deadLetterExchange !== undefined && node.usage.retainedBytes > 2 * messageBytesMax(broker))
+      if (!noAck && isReserveFull(this.#scope.node))
         throw new ExchangeError('PRECONDITION_FAILED', 'unacknowledged messages fill the memory of the node (limits.state_memory)')
       const count = await queue.count(true)
       const taken = count === 0 ? undefined : await queue.takeOne()
@@ -114,7 +113,7 @@ export class SessionChannel implements types.Channel {
   }
 
   recover(): void {
-    this.#deliveries.requeueAll()
+    this.#deliveries.requeueAll('requeue')
   }
 
   selectTransactions(): void {
@@ -192,7 +191,7 @@ export class SessionChannel implements types.Channel {
     this.#consumers.stop()
     await Promise.allSettled([this.#running])
     for (const transaction of [this.#transaction, ...this.#openTransactions]) transaction?.rollback()
-    this.#deliveries.requeueAll()
+    this.#deliveries.requeueAll('abandon')
     await this.flush()
     await this.#consumers.cancelAll()
     this.#onClosed()

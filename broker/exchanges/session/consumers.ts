@@ -2,10 +2,11 @@
 import { findEntry, type TopologyEntry } from '../../../controller/metadata/topology.ts'
 import { CONSUMER_RULES, checkArguments } from '../arguments.ts'
 import { ExchangeError } from '../operations/exchange-error.ts'
+import { ConsumerMemory, deliveryBytesOf } from '../queue/delivery-memory.ts'
 import type { Consumer } from '../queue/dispatcher.ts'
 import type { LiveQueue } from '../queue/live-queue.ts'
 import { REPLY_QUEUE } from '../replies.ts'
-import { messageBytesMax, randomId } from '../services.ts'
+import { randomId } from '../services.ts'
 import type { ChannelEvents, ConsumeRequest } from '../session-types.ts'
 import { memoryOf } from '../stores/store.ts'
 import type { Deliveries } from './deliveries.ts'
@@ -17,6 +18,7 @@ const CONGESTED_REPLY_BYTES_MAX = 16 * 1024 * 1024
 interface Subscription {
   readonly queue: LiveQueue
   readonly consumer: Consumer
+  readonly held: ConsumerMemory
   readonly entry: TopologyEntry
 }
 
@@ -72,9 +74,10 @@ export class Consumers {
       throw new ExchangeError('ACCESS_REFUSED', `${queue.subject.name} has a single active consumer, which cannot be exclusive`)
     const value = { queue: queue.stored.resource, id, node: node.topology.thisNode, exclusive: request.exclusive, rank: 0 }
     const entry = { $case: 'consumer', value } as const
-    const consumer = this.#consumerOf(id, tag, queue, request.noAck)
+    const held = new ConsumerMemory(this.#scope.node, () => queue.dispatcher.wake())
+    const consumer = this.#consumerOf(id, tag, queue, held, request.noAck)
     // After a failure, closing the channel removes the consumer.
-    this.#byTag.set(tag, { queue, consumer, entry })
+    this.#byTag.set(tag, { queue, consumer, held, entry })
     node.consumerIds.add(id)
     await node.topology.add(entry)
     if (queue.stored.node === undefined) await queue.recover()
@@ -100,9 +103,10 @@ export class Consumers {
     queue.deletion.endDeparture(consumer.id)
   }
 
-  async #remove({ queue, consumer, entry }: Subscription): Promise<void> {
+  async #remove({ queue, consumer, held, entry }: Subscription): Promise<void> {
     const { node } = this.#scope
     queue.dispatcher.remove(consumer)
+    held.stopWaiting()
     await queue.dispatcher.catchUp()
     node.consumerIds.delete(consumer.id)
     if (queue.signal.aborted) return
@@ -123,30 +127,29 @@ export class Consumers {
     await Promise.all([...this.#byTag.keys(), this.#reply?.tag ?? ''].map((tag) => this.cancel(tag)))
   }
 
-  #consumerOf(id: string, tag: string, queue: LiveQueue, noAck: boolean): Consumer {
-    const { flow, node, broker } = this.#scope
+  #consumerOf(id: string, tag: string, queue: LiveQueue, held: ConsumerMemory, noAck: boolean): Consumer {
     const prefetch = this.#prefetch
-    let unackedCount = 0
-    const count = (change: number): void => {
-      unackedCount += change
+    const count = (change: 1 | -1, bytes: number): void => {
+      held.count += change
+      held.bytes += change * bytes
       this.#unackedCount += change
     }
-    const onSettled = (): void => {
-      count(-1)
+    const onSettled = (bytes: number): void => {
+      count(-1, bytes)
       if (Number.isFinite(this.#channelPrefetch)) this.wake()
       else queue.dispatcher.wake()
     }
-    const lacksMemory = (): boolean =>
-      unackedCount > 0 && queue.options.deadLetterExchange !== undefined && node.usage.retainedBytes > messageBytesMax(broker)
     return {
       id,
       credit: () => {
         if (this.#isStopped) return 0
-        return noAck ? Number.POSITIVE_INFINITY : Math.max(0, Math.min(prefetch - unackedCount, this.#channelPrefetch - this.#unackedCount))
+        if (noAck) return Number.POSITIVE_INFINITY
+        const credit = Math.min(prefetch - held.count, this.#channelPrefetch - this.#unackedCount)
+        return credit > 0 ? Math.min(credit, held.credit()) : 0
       },
-      isReady: () => flow.mayDeliver && !lacksMemory(),
+      isReady: () => this.#scope.flow.mayDeliver,
       deliver: (taken) => {
-        if (!noAck) count(1)
+        if (!noAck) count(1, deliveryBytesOf(queue, taken.message))
         this.#events.deliver(tag, this.#deliveries.add(queue, taken, noAck, onSettled))
       },
       end: (error) => {

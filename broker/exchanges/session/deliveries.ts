@@ -2,10 +2,11 @@
 import type { Message } from '../message.ts'
 import { ExchangeError } from '../operations/exchange-error.ts'
 import { decodeProperties, encodeProperties } from '../operations/field-codec.ts'
+import { deliveryBytesOf, releaseDelivery } from '../queue/delivery-memory.ts'
 import type { Lease, Taken } from '../queue/leases.ts'
 import type { LiveQueue } from '../queue/live-queue.ts'
 import type { Delivery, Outcome } from '../session-types.ts'
-import { LEASE_MS, memoryOf, type QueuedMessage, sizeOf } from '../stores/store.ts'
+import { type Action, LEASE_MS, type QueuedMessage, sizeOf } from '../stores/store.ts'
 import type { Scope } from './scope.ts'
 
 /** A lease is about to expire when its extension is this late. */
@@ -20,7 +21,7 @@ export interface Unacked {
   /** Kept only if the queue has a dead-letter exchange. */
   readonly message: QueuedMessage | undefined
   /** Returns the credit to the consumer. */
-  readonly onSettled: (() => void) | undefined
+  readonly onSettled: ((bytes: number) => void) | undefined
 }
 
 export class Deliveries {
@@ -55,21 +56,15 @@ export class Deliveries {
     return { tag: ++this.#lastTag, isRedelivered, message }
   }
 
-  add(queue: LiveQueue, { lease, message, attempt }: Taken, noAck: boolean, onSettled?: () => void): Delivery {
-    const { isQuorum, deadLetterExchange } = queue.options
+  add(queue: LiveQueue, { lease, message, attempt }: Taken, noAck: boolean, onSettled?: Unacked['onSettled']): Delivery {
+    const { isQuorum } = queue.options
     const delivery = this.next(isQuorum && attempt > 1 ? withDeliveryCount(message, attempt - 1) : message, attempt > 1)
     if (noAck) this.#track(lease.holder.settle(lease, 'ack'))
     else {
-      const isRetained = deadLetterExchange !== undefined
-      if (isRetained) this.#scope.node.usage.retainedBytes += memoryOf(message)
-      this.#unacked.set(delivery.tag, {
-        tag: delivery.tag,
-        queue,
-        lease,
-        extendAtMs: lease.extendAtMs,
-        message: isRetained ? message : undefined,
-        onSettled,
-      })
+      const { tag } = delivery
+      this.#scope.node.usage.retainedBytes += deliveryBytesOf(queue, message)
+      const retained = queue.options.deadLetterExchange === undefined ? undefined : message
+      this.#unacked.set(tag, { tag, queue, lease, extendAtMs: lease.extendAtMs, message: retained, onSettled })
     }
     return delivery
   }
@@ -92,21 +87,22 @@ export class Deliveries {
     this.#unacked = new Map([...this.#unacked.values(), ...selected].sort((a, b) => a.tag - b.tag).map((unacked) => [unacked.tag, unacked]))
   }
 
-  /** `committed` is for a delivery that a transaction has acknowledged. */
-  settle(unacked: Unacked, outcome: Outcome | 'committed'): void {
+  /** `committed` is for a delivery that a transaction has acknowledged, and `abandon` for one whose channel has closed. */
+  settle(unacked: Unacked, outcome: Outcome | 'committed' | 'abandon'): void {
     const { queue, lease, message } = unacked
-    if (outcome === 'reject' || (outcome === 'requeue' && lease.attempt > queue.options.redeliveriesMax)) {
+    const isRequeued = outcome === 'requeue' || outcome === 'abandon'
+    if (outcome === 'reject' || (isRequeued && lease.attempt > queue.options.redeliveriesMax)) {
       // The credit returns afterwards, so that a slow target slows the consumer.
       this.#track(queue.drop(lease, message, outcome === 'reject' ? 'rejected' : 'delivery_limit').then(() => this.#release(unacked)))
       return
     }
     if (outcome === 'committed') lease.holder.forget(lease)
-    else this.#track(lease.holder.settle(lease, outcome))
+    else this.#track(lease.holder.settle(lease, isRequeued ? requeueActionOf(unacked, outcome) : outcome))
     this.#release(unacked)
   }
 
-  requeueAll(): void {
-    for (const unacked of this.select(0, true)) this.settle(unacked, 'requeue')
+  requeueAll(outcome: 'requeue' | 'abandon'): void {
+    for (const unacked of this.select(0, true)) this.settle(unacked, outcome)
   }
 
   /** Resolves when the settlements so far are stored. */
@@ -114,9 +110,10 @@ export class Deliveries {
     await Promise.all(this.#settling)
   }
 
-  #release({ message, onSettled }: Unacked): void {
-    if (message !== undefined) this.#scope.node.usage.retainedBytes -= memoryOf(message)
-    onSettled?.()
+  #release({ queue, message, onSettled }: Unacked): void {
+    const bytes = deliveryBytesOf(queue, message)
+    releaseDelivery(this.#scope.node, bytes)
+    onSettled?.(bytes)
   }
 
   #track(settled: Promise<void>): void {
@@ -124,6 +121,12 @@ export class Deliveries {
     this.#settling.add(settled)
     void settled.then(() => this.#settling.delete(settled))
   }
+}
+
+/** As in RabbitMQ, the messages of a closed channel keep their place in a queue whose delivery limit is disabled. */
+function requeueActionOf({ queue, lease }: Unacked, outcome: 'requeue' | 'abandon'): Action {
+  const { headRedeliveriesMax } = queue.options
+  return lease.attempt > headRedeliveriesMax && (outcome === 'requeue' || headRedeliveriesMax > 0) ? 'requeue-at-back' : 'requeue'
 }
 
 function withDeliveryCount(message: Message, count: number): Message {

@@ -688,6 +688,21 @@ tests:
               summary: AMQP or STOMP publishers are blocked.
               runbook_url: docs/operations/application-alerts.md#blocked-publishers
 
+  - name: blocked consumers
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="CONSUMERS_BLOCKED"}'
+        values: 1x9
+    alert_rule_test:
+      - { alertname: TidemarkConsumersBlocked, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkConsumersBlocked
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: AMQP or STOMP consumers are waiting for memory.
+              runbook_url: docs/operations/application-alerts.md#blocked-consumers
+
   - name: a route is blocked on one node
     interval: 1m
     input_series:
