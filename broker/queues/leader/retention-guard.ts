@@ -100,6 +100,7 @@ export class RetentionGuard {
       if (queue.startOffset >= jobCutoff.offset || queue.isProvisional === true || queue.unstarted === 'unknown') return
       await this.#report(queue, {
         logStartOffset,
+        gaps: partition.gaps,
         atRiskOffset: 0,
         validMs: 0,
         jobCutoff,
@@ -131,7 +132,7 @@ export class RetentionGuard {
     this.#deletions.set(partition, deletion)
     const deletedCount = await deletion
     const { logStartOffset } = records
-    const report = { logStartOffset, atRiskOffset, validMs: VALID_CHECKS * this.#broker.config.retentionCheckMs }
+    const report = { logStartOffset, gaps: partition.gaps, atRiskOffset, validMs: VALID_CHECKS * this.#broker.config.retentionCheckMs }
     const affected = queues.filter(({ startOffset }) => startOffset < Math.max(logStartOffset, report.atRiskOffset))
     const reported = await Promise.all(
       affected.map((queue) => this.#report(queue, { ...report, createAtOffset: queue.unstarted && origins[queue.unstarted] })),
