@@ -105,17 +105,33 @@ export class MixedDriver {
     site.hadOpenTransaction = site.leadersOf(this.#auditor.topics).some((one) => one && one.stableOffset < one.highWatermark)
   }
 
-  /** Destroys the site, and restores its newest point into an empty cluster. */
+  /** A restore without a point uses the last snapshot of the metadata, which is written once a minute. */
+  async #untilMetadataIsArchived(site: Site): Promise<void> {
+    site.repair()
+    const { nowMs } = this.#world.clock.time
+    const check = async (): Promise<void> => {
+      const { metadata } = await site.admin.archive.status()
+      must(metadata?.pending === false || Number(metadata?.archivedAt) > nowMs, 'it is pending')
+    }
+    await this.#world.eventually(`the metadata of ${site.name} is archived`, check, 5000)
+  }
+
+  /** Destroys the site, and restores its archive into an empty cluster. */
   async #restore(lost: Site, role: 'primary' | 'standby'): Promise<Site> {
     const world = this.#world
+    // Without a point, dead letters can be missing. The wait for the metadata would take larger clusters much CPU time.
+    const latest = this.#chance() < 0.25 && (role === 'standby' || this.#queues === undefined) && world.plan.nodeCount === 1
+    if (latest) await this.#untilMetadataIsArchived(lost)
     if (lost.pointRequestedMs === undefined || this.#chance() < 0.5) await this.#takePoint(lost)
     world.destroy(lost)
-    if (role === 'primary') this.#model.restored(lost.pointTimes)
+    if (role === 'primary') this.#model.restored(lost.pointTimes, latest)
     const site = await world.openSite()
     for (const [key, object] of lost.cluster.bucket.objects) site.cluster.bucket.objects.set(key, object)
-    const options = { cluster: lost.clusterId, reuseOffsets: this.#chance() < 0.25 }
+    world.clock.trace.say('step', `restores ${lost.name} into ${site.name}${latest ? ' without a point' : ''}`)
+    const options = { cluster: lost.clusterId, latest, reuseOffsets: this.#chance() < 0.25 }
     await world.eventually('the restore succeeds', () => site.admin.archive.restoreCluster(options))
-    site.past = lost.past.union(new Set([`a restore of a ${role}${lost.hadOpenTransaction ? ' with an open transaction' : ''}`]))
+    const kind = latest ? ' without a point' : lost.hadOpenTransaction ? ' with an open transaction' : ''
+    site.past = lost.past.union(new Set([`a restore of a ${role}${kind}`]))
     return site
   }
 
@@ -141,7 +157,7 @@ export class MixedDriver {
     primary.repair()
     const from = primary.cluster.nodes.map(({ nodeId }) => addressOf(nodeId)).join()
     // A deleted queue would block its copy.
-    const options = { from, excludeTopics: `${DELAY_PREFIX}.*` }
+    const options = { from, excludeTopics: `${DELAY_PREFIX}.*`, ...(this.#chance() < 0.2 && { throttle: '200KiB' }) }
     await this.#world.eventually('the mirror is created', () => standby.admin.mirrors.create(MIRROR, options))
   }
 

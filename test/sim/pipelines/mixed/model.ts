@@ -34,7 +34,7 @@ export interface ModelRecord {
 
 export interface Write {
   readonly isTransaction: boolean
-  /** A forced promotion can keep a part of a transaction. */
+  /** A forced promotion, or a restore without a point, can keep a part of a transaction. */
   isAtomic: boolean
   readonly records: ModelRecord[]
   requestedMs?: number
@@ -120,10 +120,11 @@ export class Model {
     this.#verdict.count('records compacted', removed.length)
   }
 
-  /** The primary has been replaced by its restore point. */
-  restored({ requestedMs, storedMs }: PointTimes): void {
+  /** The primary has been replaced by its restore point or, with `isLatest`, by each partition's newest archived records. */
+  restored({ requestedMs, storedMs }: PointTimes, isLatest: boolean): void {
     for (const record of this.#all()) {
-      if ((record.write.requestedMs ?? 0) > storedMs) record.fate = 'absent'
+      record.write.isAtomic &&= !isLatest
+      if (!isLatest && (record.write.requestedMs ?? 0) > storedMs) record.fate = 'absent'
       else if (record.fate === 'present' && (record.presentMs ?? 0) >= requestedMs) record.fate = 'unknown'
       if ((record.consumedMs ?? 0) > storedMs) record.consumedMs = undefined
       if ((record.deadLetterMs ?? 0) > storedMs) record.deadLetterMs = undefined
