@@ -28,7 +28,7 @@ function binding(source: string, destination: string, routingKey: string): Extra
 
 const BASE = changed(
   { ...EMPTY_IMAGE, topicNamesById: new Map(QUEUES.map((name) => [name, name])) as never },
-  QUEUES.map((id) => ({ $case: 'queue', value: { ...named(id), id, session: '', owner: '', ownerHost: '' } })),
+  QUEUES.map((id) => ({ $case: 'queue', value: { ...named(id), id, node: undefined, session: '', owner: '', ownerHost: '' } })),
 )
 
 function reached(image: MetadataImage, source: string, keys: readonly string[], check = (): void => {}): string[] {
@@ -116,7 +116,7 @@ it('authorizes each key that reaches the default exchange, except for a reply ad
     exchange('in', 'direct', storedArguments(new Map([['alternate-exchange', textField('')]]))),
     binding('in', 'q1', 'bound'),
   ])
-  const check = vi.fn()
+  const check = vi.fn<() => void>()
   expect(reached(image, 'in', ['bound'], check)).toEqual(['q1'])
   expect(reached(image, '', ['q0', 'missing', 'amq.rabbitmq.reply-to.1.a'], check)).toEqual(['q0'])
   // The second one is cached.
