@@ -51,9 +51,9 @@ it('keeps a message whose dead-letter queue its owner may not write to', async (
   await send(channel, 'bob', ['a'])
   channel.reject((await channel.get('bob')) as Message, false)
   await expect.poll(async () => (await cluster().fetch('/healthz')).text()).toContain('exchange-dead-letters')
-  const messages = await collect(channel, 'bob')
-  await expect.poll(() => bodiesOf(messages)).toEqual(['a*'])
-  expect(await readyIn(app, 'guarded')).toBe(0)
+  expect([await readyIn(app, 'bob'), await readyIn(app, 'guarded')]).toEqual([0, 0])
+  await cluster().admin.admin.rules.add([{ user: 'bob', operation: 'write', topic: 'guarded' }])
+  await expect.poll(() => readyIn(app, 'guarded')).toBe(1)
 })
 
 it('lets a declaration replace an owner who may no longer read the queue', async () => {
