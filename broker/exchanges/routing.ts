@@ -40,10 +40,10 @@ export function route(
   exchange: string,
   keys: readonly string[],
   headers: Headers,
-  sender?: Pick<Access, 'check'>,
+  sender: Pick<Access, 'check'>,
 ): Route['queues'] {
   const { queues, addressed } = cachedRoute(image, virtualHost, exchange, keys, headers)
-  for (const resource of addressed) sender?.check('write', 'topic', resource)
+  for (const resource of addressed) sender.check('write', 'topic', resource)
   return queues
 }
 
