@@ -1,7 +1,7 @@
 /** The conversion of RabbitMQ's definitions, in particular of its policies. */
 import { expect, it } from 'vitest'
 import { EXCHANGE_RULES, QUEUE_RULES, UNSUPPORTED } from '../../broker/exchanges/arguments.ts'
-import { convertDefinitions, SUPPORTED_ARGUMENTS } from '../../cli/amqp/convert-definitions.ts'
+import { convertDefinitions, REFUSED_ARGUMENTS, SUPPORTED_ARGUMENTS } from '../../cli/amqp/convert-definitions.ts'
 import { readDefinitions } from '../../cli/amqp/definitions.ts'
 
 const convert = (json: unknown) => convertDefinitions(readDefinitions(json, 'file', '/'))
@@ -9,6 +9,7 @@ const ttl = (ms: number, fields = {}) => ({ name: `p${ms}`, pattern: '^a\\-b', d
 
 it('keeps exactly the arguments that a node accepts', () => {
   expect(new Set(SUPPORTED_ARGUMENTS.queue)).toEqual(new Set(QUEUE_RULES.keys().filter((name) => QUEUE_RULES.get(name) !== UNSUPPORTED)))
+  expect(new Set(REFUSED_ARGUMENTS)).toEqual(new Set(QUEUE_RULES.keys().filter((name) => QUEUE_RULES.get(name) === UNSUPPORTED)))
   expect(new Set([...SUPPORTED_ARGUMENTS.exchange, 'alternate-exchange'])).toEqual(new Set(EXCHANGE_RULES.keys()))
 })
 
