@@ -3,7 +3,7 @@ import { messageBytesMax } from '../services.ts'
 import { memoryOf, type QueuedMessage } from '../stores/store.ts'
 import type { LiveQueue, QueueHost } from './live-queue.ts'
 
-/** The measured size of a delivery and its lease, with their entries in the channel and the worker. */
+/** A delivery and its lease, with room for their tables to grow. With its job, which the queue engine counts, a delivery takes 450 bytes. */
 const DELIVERY_BYTES = 384
 /** What each consumer may hold while others have used up the limit, until the node holds twice the limit. */
 const RESERVE_BYTES = 128 * 1024
