@@ -73,6 +73,7 @@ const FEATURES = {
   'log-out': { level: 9, title: 'the revocation of a session' },
   'cursor-topic-ids': { level: 9, title: 'topic ids in HTTP cursors' },
   'restored-tails': { level: 9, title: 'restoring a mirror with open transactions' },
+  'bounded-purges': { level: 9, title: 'a purge that keeps newer jobs' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES
