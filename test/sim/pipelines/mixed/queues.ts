@@ -68,7 +68,10 @@ export class Queues {
     const [{ count, bytes }, queues] = [drawBurst(chance), pick(chance, [this.published, this.published, [this.#limited], [this.#plain]])]
     const perTransaction = this.#world.has('transactions') ? pick(chance, [0, 1, 2, 5]) : 0
     return this.#withSession(async (session) => {
-      if (perTransaction === 0) return void (await Promise.all(Array.from({ length: count }, () => this.#confirm(session, queues, bytes))))
+      if (perTransaction === 0) {
+        await Promise.all(Array.from({ length: count }, () => this.#confirm(session, queues, bytes)))
+        return
+      }
       await session.call((channel) => channel.selectTransactions())
       for (let sent = 0; sent < count; sent += perTransaction) {
         const write = this.#model.begin(true)

@@ -118,7 +118,9 @@ export class Site {
     for (const node of cluster.nodes) node.diskMinFreeBytes = DEFAULTS.limits.diskMinFreeBytes
     const { expectsError } = cluster.oracles
     const failedForSpace = new Set<string>()
-    cluster.onEvent = (nodeId, event, { code }) => void (code === 'DISK_FULL' && failedForSpace.add(`${nodeId} ${event}`))
+    cluster.onEvent = (nodeId, event, { code }) => {
+      if (code === 'DISK_FULL') failedForSpace.add(`${nodeId} ${event}`)
+    }
     // A node reports the work that its full disk prevents, such as opening a new partition or a compaction.
     cluster.oracles.expectsError = (nodeId, event) => failedForSpace.delete(`${nodeId} ${event}`) || expectsError(nodeId, event)
   }
