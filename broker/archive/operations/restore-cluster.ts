@@ -23,17 +23,17 @@ import { CLUSTER_NAME } from '../../access/access.ts'
 import { matchesAsText } from '../../access/acl-hosts.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
-import type { ArchivedTopic, Catalog } from '../catalog.ts'
+import { type ArchivedTopic, Catalog } from '../catalog.ts'
 import { listDiverged } from '../diverged.ts'
 import { divergedFolder } from '../layout.ts'
 import { correctionFor, restoredEnd } from '../restore/corrections.ts'
 import type { PointSource } from '../restore/point-source.ts'
 import { type PreparedTopic, prepareTopic, type RestoredTopicInfo } from '../restore/prepare-topic.ts'
-import { clusterPoint, noteClusterPoint, type PointChoice } from '../restore/select-point.ts'
+import { clusterPoint, newestPoint, noteClusterPoint, type PointChoice } from '../restore/select-point.ts'
 import type { ArchiveServices } from '../services.ts'
 import { STORE_CONCURRENCY } from '../store/object-store.ts'
 import { type ArchiveOperationDeps, type ArchiveSource, beginOperation, findSource, openCatalog } from './source.ts'
-import { isMirrored } from '../../../controller/metadata/mirror-state.ts'
+import { checkpointOf, isMirrored, type TopicMirror } from '../../../controller/metadata/mirror-state.ts'
 import { isRestorable } from '../../../controller/metadata/topology.ts'
 
 /** One call restores whole topics until it has reached this many partitions. */
@@ -77,6 +77,8 @@ interface Restore {
   readonly services: ArchiveServices
   readonly catalog: Catalog
   readonly point: PointSource | undefined
+  /** Without `point`, the newest one. */
+  readonly lastPoint: PointSource | undefined
   /** The metadata that is restored. */
   readonly archived: MetadataImage
   readonly replicasMax: number
@@ -89,13 +91,20 @@ export async function restoreCluster(
   request: RestoreClusterRequest,
 ): Promise<RestoreClusterResponse> {
   const services = await beginOperation(context, broker)
-  const catalog = await openCatalog(services, await findSource(services, request.source ?? {}, false, context.signal), context.signal)
+  const { catalog, point, lastPoint } = await selectSource(services, request, context.signal)
   const { image } = broker.view
-  if (catalog.clusterId === image.clusterId) throw refusal(catalog, 'it is this cluster; restore its topics one at a time')
-  const point = await clusterPoint(services, catalog, request, context.signal)
   const archived = point?.image ?? catalog.image
   const reusesOffsets = request.reuseOffsets === true
-  const restore = { context, services, catalog, point, archived, reusesOffsets, replicasMax: request.replicas || Number.POSITIVE_INFINITY }
+  const restore = {
+    context,
+    services,
+    catalog,
+    point,
+    lastPoint,
+    archived,
+    reusesOffsets,
+    replicasMax: request.replicas || Number.POSITIVE_INFINITY,
+  }
   // The newest state of the transactions would not match the other topics. Without it, the open ones are aborted.
   const topics = point?.topics() ?? (await catalog.topics()).filter(({ isDeleted, name }) => !isDeleted && name !== TRANSACTION_STATE_TOPIC)
   checkTarget(restore, image, topics)
@@ -142,6 +151,20 @@ export async function restoreCluster(
     pointMs: point?.name.timeMs ?? 0,
     laterOffsets: restored.reduce((sum, { info, laterCount }) => sum + (isInternalTopic(info.name) ? 0 : laterCount), 0),
   }
+}
+
+async function selectSource(
+  services: ArchiveServices,
+  request: RestoreClusterRequest,
+  signal: AbortSignal,
+): Promise<Pick<Restore, 'catalog' | 'point' | 'lastPoint'>> {
+  const catalog = await openCatalog(services, await findSource(services, request.source ?? {}, false, signal), signal)
+  const { store, clusterId, image } = catalog
+  if (clusterId === services.node.view.image.clusterId) throw refusal(catalog, 'it is this cluster; restore its topics one at a time')
+  const point = await clusterPoint(services, catalog, request, signal)
+  const lastPoint = point === undefined ? await newestPoint(services, catalog, signal) : undefined
+  const isPointNewer = lastPoint !== undefined && lastPoint.image.version > image.version
+  return { catalog: isPointNewer ? new Catalog(store, clusterId, lastPoint.image, signal) : catalog, point, lastPoint }
 }
 
 /** The features that the archived metadata needs. Older nodes would drop the salts of access keys, and ignore an ACL for a network. */
@@ -220,15 +243,13 @@ function firstStep(topics: readonly ArchivedTopic[]): ArchivedTopic[] {
 }
 
 async function restoreTopics(restore: Restore, topics: readonly ArchivedTopic[]): Promise<PreparedTopic[]> {
-  const { context, services, catalog, point, archived, replicasMax } = restore
+  const { context, services, catalog, point, lastPoint, archived, replicasMax } = restore
   const prepared = await mapConcurrently(topics, STORE_CONCURRENCY, async (topic) => {
     const stored = await catalog.withPartitions(topic)
     const source = point === undefined ? stored : { ...stored, partitions: topic.partitions, hasGrown: topic.hasGrown }
     const { name, topicId } = source
     // The cluster's defaults are restored too, so a topic needs only its own settings.
-    const { configs = source.configs, deadLetters, mirror: state } = topicById(archived, topicId) ?? {}
-    // The archived records can be older than the checkpoints.
-    const mirror = state && { ...state, checkpoints: state.checkpoints.map((checkpoint) => ({ ...checkpoint, syncedMs: 0 })) }
+    const { configs = source.configs, deadLetters, mirror } = topicById(archived, topicId) ?? {}
     const replicas = Math.min(source.replicas, replicasMax)
     // A topic that loses its standard replication factor to a smaller cluster regains it when nodes are added.
     const hasDefaultReplicas = (replicas < REPLICAS_USUAL && source.replicas >= REPLICAS_USUAL) || source.hasDefaultReplicas
@@ -237,16 +258,35 @@ async function restoreTopics(restore: Restore, topics: readonly ArchivedTopic[])
     // The id of a delayed record contains its offset. The offsets of the other internal topics identify nothing.
     // A mirror copies the lost records again, at the same offsets.
     const skipsOffsets = !restore.reusesOffsets && !isMirrored(target) && (!isInternalTopic(name) || name === SCHEDULED_TOPIC)
-    const one = await prepareTopic(services, { catalog, source, target, point, correction, skipsOffsets, signal: context.signal })
+    const one = await prepareTopic(services, {
+      catalog,
+      source,
+      target,
+      point,
+      lastPoint,
+      correction,
+      skipsOffsets,
+      signal: context.signal,
+    })
     const laterPartitions = Math.max(stored.partitions, topicById(catalog.image, topicId)?.partitions.length ?? 0)
     if (laterPartitions > source.partitions)
       one.warnings.push(
         `topic ${name} grew from ${source.partitions} to ${laterPartitions} partitions after the restore point; if you add them again, they start at offset 0, and their records get the ids of lost ones`,
       )
-    return one
+    return mirror === undefined ? one : { ...one, topic: { ...one.topic, mirror: restoredMirror(mirror, one, point ?? lastPoint) } }
   })
   if (prepared.length > 0) await send(restore, { topics: prepared.map((one) => one.topic) })
   return prepared.filter(({ info }) => visibleTo(context.access)(info.name))
+}
+
+/** The restored records can be older than the checkpoints. A copy is known to have been complete only if it has the records of a point. */
+function restoredMirror(mirror: TopicMirror, { topic: { topicId }, info }: PreparedTopic, point: PointSource | undefined): TopicMirror {
+  const atPoint = point && topicById(point.image, topicId)
+  const checkpoints = mirror.checkpoints.map((checkpoint, partition) => {
+    const hasRecords = (info.partitions[partition]?.endOffset ?? 0) >= (point?.endOffsetOf(topicId, partition) ?? Number.POSITIVE_INFINITY)
+    return { ...checkpoint, syncedMs: hasRecords ? checkpointOf({ mirror: atPoint?.mirror }, partition).syncedMs : 0 }
+  })
+  return { ...mirror, checkpoints }
 }
 
 async function restoreEntries(restore: Restore, snapshot: readonly MetadataRecord[]): Promise<void> {

@@ -25,7 +25,7 @@ interface Piece {
   readonly aborted: readonly AbortedTransaction[]
 }
 
-type WasCommitted = (transaction: ProducerEpoch) => Promise<boolean>
+export type WasCommitted = (transaction: ProducerEpoch) => Promise<boolean>
 
 export interface PartitionCut {
   readonly manifest: Manifest
@@ -33,16 +33,18 @@ export interface PartitionCut {
   readonly markers: readonly StoredMarker[]
 }
 
+/** `stable` replaces the point's records below the stable offset. */
 export async function cutAtPoint(
   at: PartitionAtPoint,
   loader: ArchiveLoader,
   write: WriteObject,
   wasCommitted: WasCommitted,
+  stable?: Manifest,
 ): Promise<PartitionCut> {
   const { manifest, endOffset } = at
   const stableOffset = Math.max(at.stableOffset, manifest.startOffset)
-  if (stableOffset >= manifest.endOffset) return { manifest, markers: [] }
-  const head = await cutAt(manifest, stableOffset, loader, write)
+  if (stableOffset >= manifest.endOffset) return { manifest: stable ?? manifest, markers: [] }
+  const head = stable ?? (await cutAt(manifest, stableOffset, loader, write))
   const tail = { ...at, stableOffset }
   const { aborted, markers } = await settle(piecesOf(tail, loader), endOffset, wasCommitted)
   const objects = [...head.objects]
@@ -52,17 +54,25 @@ export async function cutAtPoint(
   }
   if (objects.length === head.objects.length) return { manifest: head, markers }
   const epochs = manifest.epochs.filter(({ startOffset }) => startOffset < endOffset)
-  return { manifest: { ...manifest, pages: head.pages, objects, epochs, endOffset: objects.at(-1)?.endOffset ?? 0 }, markers }
+  return {
+    manifest: { ...head, hasTransactions: manifest.hasTransactions, objects, epochs, endOffset: objects.at(-1)?.endOffset ?? 0 },
+    markers,
+  }
 }
 
 /** Only its source decides the transactions of a mirror. The manifest therefore ends at the stable offset, and has the rest as its tail. */
-export async function cutMirrorAtPoint(at: PartitionAtPoint, loader: ArchiveLoader, write: WriteObject): Promise<PartitionCut> {
+export async function cutMirrorAtPoint(
+  at: PartitionAtPoint,
+  loader: ArchiveLoader,
+  write: WriteObject,
+  stable?: Manifest,
+): Promise<PartitionCut> {
   const { manifest } = at
   const stableOffset = Math.max(at.stableOffset, manifest.startOffset)
-  if (stableOffset >= manifest.endOffset) return { manifest, markers: [] }
+  if (stableOffset >= manifest.endOffset) return { manifest: stable ?? manifest, markers: [] }
   const tail: Extent[] = []
   for await (const { batches } of piecesOf({ ...at, stableOffset }, loader)) tail.push(await write({ batches, aborted: [] }))
-  return { manifest: { ...(await cutAt(manifest, stableOffset, loader, write)), tail }, markers: [] }
+  return { manifest: { ...(stable ?? (await cutAt(manifest, stableOffset, loader, write))), tail }, markers: [] }
 }
 
 /** Appends the markers. They follow a gap, so that they do not take the offsets of lost records. */

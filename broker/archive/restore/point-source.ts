@@ -59,6 +59,11 @@ export class PointSource {
     return knownTopics(this.image)
   }
 
+  /** The high watermark at the point. Undefined if the point does not include the partition. */
+  endOffsetOf(topicId: string, partition: number): number | undefined {
+    return this.#partitions.get(`${topicId} ${partition}`)?.endOffset
+  }
+
   /** Undefined if the partition had no records, did not exist, or was left out of the archive. */
   async partition(topicId: string, partition: number): Promise<PartitionAtPoint | undefined> {
     const { store, clusterId } = this.#catalog

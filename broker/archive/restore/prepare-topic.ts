@@ -23,7 +23,7 @@ import type { ArchiveServices } from '../services.ts'
 import { STORE_CONCURRENCY } from '../store/object-store.ts'
 import { type Correction, correctingBatches } from './corrections.ts'
 import { cutAt, type WriteObject } from '../cut.ts'
-import { cutAtPoint, cutMirrorAtPoint, type PartitionCut, withMarkers } from './cut-at-point.ts'
+import { cutAtPoint, cutMirrorAtPoint, type PartitionCut, type WasCommitted, withMarkers } from './cut-at-point.ts'
 import type { PartitionAtPoint, PointSource } from './point-source.ts'
 import { extendTo, firstNewOffset, restoredGaps } from './skip-offsets.ts'
 
@@ -40,6 +40,8 @@ export interface TopicRestore {
   readonly target: Omit<RestoredTopic, 'partitions'>
   /** If undefined, each partition's newest manifest is restored. */
   readonly point?: PointSource | undefined
+  /** Adds the records that only this point has to the newest manifests: those behind a transaction that was open. */
+  readonly lastPoint?: PointSource | undefined
   readonly untilMs?: number | undefined
   readonly includeDeleted?: boolean
   /** Set if the target continues the source in its own folder. */
@@ -133,6 +135,8 @@ interface SourcePartition {
   /** Undefined if there are no records. */
   readonly manifest: Manifest | undefined
   readonly atPoint?: PartitionAtPoint | undefined
+  /** The partition at `lastPoint`. */
+  readonly later?: PartitionAtPoint | undefined
   readonly newest: NewestManifest | undefined
   readonly warning?: string | undefined
 }
@@ -142,7 +146,10 @@ async function readSource(restore: TopicRestore, partition: number): Promise<Sou
   const reading = source.storedPartitions.has(partition) ? catalog.manifest(source.topicId, partition) : undefined
   if (point === undefined) {
     const newest = await reading
-    return { manifest: newest?.manifest, newest, warning: newest ? undefined : await lostManifestWarning(restore, partition) }
+    const later = await restore.lastPoint?.partition(source.topicId, partition).catch(ifCorrupt)
+    // A transaction at the start of the log keeps all records out of the manifests.
+    const isComplete = newest !== undefined || (later !== undefined && later.stableOffset <= later.manifest.startOffset)
+    return { manifest: newest?.manifest, newest, later, warning: isComplete ? undefined : await lostManifestWarning(restore, partition) }
   }
   const newest = await reading?.catch(ifCorrupt)
   try {
@@ -181,14 +188,14 @@ async function preparePartition(
   const { catalog, source, target, point, signal } = restore
   const store = await stores.at()
   const folder = partitionFolder(node.view.image.clusterId, target.topicId, partition)
-  const { manifest: archived, atPoint, newest, warning } = await readSource(restore, partition)
+  const { manifest: archived, atPoint, later, newest, warning } = await readSource(restore, partition)
   const known = topicById(point?.image ?? catalog.image, source.topicId)
   // The folder has manifests if the same cluster was restored here before.
   const lastEpochs = [newest?.leaderEpoch ?? 0, known?.partitions[partition]?.leaderEpoch ?? 0, await newestEpoch(store, folder, signal)]
   // Concurrent restores into one folder can have different contents, so they must not overwrite each other's manifests.
   const leaderEpoch = Math.max(...lastEpochs) + Math.floor(EPOCH_MARGIN * (1 + node.runtime.random.float()))
   const laterCount = point === undefined ? 0 : countOffsets(newest?.manifest.gaps, atPoint?.endOffset ?? 0, newest?.manifest.endOffset ?? 0)
-  if (archived === undefined && !restore.skipsOffsets) {
+  if (archived === undefined && later === undefined && !restore.skipsOffsets) {
     const range = { partition, startOffset: 0, endOffset: 0, sizeBytes: 0 }
     return { restored: { leaderEpoch, archive: undefined }, range, laterCount, newestMs: 0, warning }
   }
@@ -204,12 +211,12 @@ async function preparePartition(
     archived === undefined ? emptyManifest(0) : borrow(services, restore, archived, known?.archives?.get(partition)?.startOffset ?? 0)
   const { manifest: whole, markers } =
     atPoint === undefined
-      ? { manifest: borrowed, markers: [] }
+      ? await withLastPoint(services, restore, partition, borrowed, later, write)
       : await endAtPoint(services, restore, partition, { ...atPoint, manifest: borrowed }, write)
   const { untilMs } = restore
-  const later =
+  const first =
     untilMs === undefined ? undefined : await new ManifestIndex(whole, stores).findTimestamp(untilMs, whole.startOffset, whole.endOffset)
-  const cut = later === undefined ? whole : await cutAt(whole, later.offset, stores, write)
+  const cut = first === undefined ? whole : await cutAt(whole, first.offset, stores, write)
   const corrected = await withCorrections(services, cut, restore.correction, write)
   const restoredOffset = Math.max(corrected.startOffset, corrected.endOffset, corrected.tail.at(-1)?.endOffset ?? 0)
   const archivedEnd = Math.max(restoredOffset, newest?.manifest.startOffset ?? 0, newest?.manifest.endOffset ?? 0)
@@ -235,23 +242,43 @@ async function preparePartition(
   const newestMs = [...cut.pages, ...cut.objects, ...cut.tail].reduce((max, { maxTimestamp }) => Math.max(max, maxTimestamp), 0)
   const missing =
     warning ?? (restore.includeDeleted && archived ? await missingDeletedWarning(services, restore, partition, archived) : undefined)
-  return { restored: { leaderEpoch, archive }, range, cutMs: later?.timestampMs, laterCount, newestMs, warning: missing }
+  return { restored: { leaderEpoch, archive }, range, cutMs: first?.timestampMs, laterCount, newestMs, warning: missing }
 }
 
 async function endAtPoint(
   services: ArchiveServices,
-  { catalog, source, target, point, signal }: TopicRestore,
+  { catalog, source, target, point, lastPoint, signal }: TopicRestore,
   partition: number,
   at: PartitionAtPoint,
   write: WriteObject,
+  head?: Manifest,
 ): Promise<PartitionCut> {
   await checkBorrowed(services, at.manifest, partitionFolder(catalog.clusterId, source.topicId, partition), signal)
   if (isMirrored(target)) {
     if (at.stableOffset < at.endOffset) await enableFeature(services.node, 'restored-tails', signal)
-    return cutMirrorAtPoint(at, services.stores, write)
+    return cutMirrorAtPoint(at, services.stores, write, head)
   }
   const participant = { kind: 'partition', topic: source.name, topicId: source.topicId, partition } as const
-  return cutAtPoint(at, services.stores, write, async (transaction) => (await point?.wasCommitted(transaction, participant)) === true)
+  const wasCommitted: WasCommitted = async (transaction) => (await (point ?? lastPoint)?.wasCommitted(transaction, participant)) === true
+  return cutAtPoint(at, services.stores, write, wasCommitted, head)
+}
+
+/** Continues the newest manifest with the rest of the last point. It stays as it is if that is damaged, or does not continue it. */
+async function withLastPoint(
+  services: ArchiveServices,
+  restore: TopicRestore,
+  partition: number,
+  newest: Manifest,
+  at: PartitionAtPoint | undefined,
+  write: WriteObject,
+): Promise<PartitionCut> {
+  const unchanged = { manifest: newest, markers: [] }
+  if (at === undefined) return unchanged
+  const stableOffset = Math.max(newest.startOffset, newest.endOffset, at.manifest.startOffset)
+  if (stableOffset < at.stableOffset || stableOffset >= at.endOffset) return unchanged
+  const rest = { ...at, stableOffset, manifest: services.stores.locate(at.manifest, restore.catalog.store.url) }
+  const head = newest.endOffset === stableOffset ? newest : emptyManifest(stableOffset)
+  return (await endAtPoint(services, restore, partition, rest, write, head).catch(ifCorrupt)) ?? unchanged
 }
 
 /** Records that were deleted while the store was down are missing between the objects. */

@@ -4,6 +4,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { countOffsets } from '../../../protocol/offset-gaps.ts'
 import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import type { ArchivedTopic, Catalog } from '../catalog.ts'
+import { ifCorrupt } from '../documents.ts'
 import { type PointName, pointKey, restoredFromKey } from '../layout.ts'
 import { ManifestIndex } from '../manifest-index.ts'
 import { listPoints } from '../points/series.ts'
@@ -48,6 +49,12 @@ export async function clusterPoint(
     if (isConflicting) throw refusal(`the restore began with ${source}; continue it without --until and --latest, or use an empty cluster`)
   }
   return point && openPoint(services, catalog, point, signal)
+}
+
+/** A restore of the newest records has at least what this point has. It is the way around a damaged point, which is therefore ignored. */
+export async function newestPoint({ stores }: ArchiveServices, catalog: Catalog, signal: AbortSignal): Promise<PointSource | undefined> {
+  const name = (await listPoints(catalog.store, catalog.clusterId, signal)).at(-1)
+  return name && PointSource.open(catalog, stores, name, signal).catch(ifCorrupt)
 }
 
 /** Must precede the creation of the first topic. */

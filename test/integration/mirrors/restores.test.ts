@@ -6,7 +6,7 @@ import { readMarker } from '../../../protocol/records/control-batch.ts'
 import { Bucket, contentOf, produce, untilArchived } from '../archive/archive-support.ts'
 import { type Deployment, OPEN_NODE, shareCluster, TOPOLOGIES } from '../topologies.ts'
 import { RawProducer } from '../transactions/kafka-support.ts'
-import { sourceOf } from './support.ts'
+import { mirrorPair, sourceOf } from './support.ts'
 
 const ON_REQUEST = { everyMs: 3_600_000 }
 
@@ -117,4 +117,25 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       await expect.poll(() => valuesOf(to(), 'cut')).toEqual(['committed', 'after'])
     })
   })
+})
+
+it.each([false, true])('a restored mirror of a table continues after the source has compacted it (latest: %s)', async (latest) => {
+  const options = new Bucket().options(ON_REQUEST)
+  const [source, lost] = await Promise.all([
+    OPEN_NODE.deploy({ settings: { compactionCheckMs: 50, retentionCheckMs: 50 } }),
+    OPEN_NODE.deploy(options),
+  ])
+  const configs = { 'cleanup.policy': 'compact', 'max.compaction.lag.ms': '50' }
+  const { name, create, untilCopied } = await mirrorPair(source, lost, 'table', configs)
+  await produce(source.tm, name, [{ key: 'a', value: 'before' }])
+  await create()
+  await untilCopied()
+  await lost.tm.admin.archive.createPoint()
+  await lost.close()
+  for (const value of ['replaced', 'after']) await produce(source.tm, name, [{ key: 'b', value }])
+  await expect.poll(() => valuesOf(source, name)).toEqual(['before', 'after'])
+  const restored = await OPEN_NODE.deploy(options)
+  await restored.tm.admin.archive.restoreCluster({ latest })
+  await restored.tm.admin.mirrors.resume(name)
+  await expect.poll(() => valuesOf(restored, name)).toEqual(['before', 'after'])
 })
