@@ -14,6 +14,8 @@ export interface PurgeRequest extends QueueName {
   /** An empty list selects all partitions. */
   readonly partitions: readonly number[]
   readonly includesLeased?: boolean
+  /** Keeps the jobs from these offsets on, by partition. */
+  readonly endOffsets?: readonly number[]
 }
 
 export interface PurgeResult {
@@ -25,7 +27,7 @@ export interface PurgeResult {
 export async function purgeQueues(
   { access }: RequestContext,
   broker: PurgeQueuesDeps,
-  { group, topic, partitions, includesLeased }: PurgeRequest,
+  { group, topic, partitions, includesLeased, endOffsets }: PurgeRequest,
 ): Promise<PurgeResult[]> {
   broker.checkServing()
   access.check('delete', 'group', group)
@@ -44,7 +46,8 @@ export async function purgeQueues(
       try {
         if (TidemarkError.is(position)) throw position
         const queueId = { group, topicId: metadata.topicId, partition }
-        const range = { from: position.logStartOffset, upTo: position.stableOffset, gaps: position.gaps, includesLeased }
+        const upTo = endOffsets === undefined ? position.stableOffset : Math.min(position.stableOffset, endOffsets[partition] ?? 0)
+        const range = { from: position.logStartOffset, upTo, gaps: position.gaps, includesLeased }
         const purged = await broker.router.toLeader({ access }, await broker.queues.coordinatorOf(queueId), {
           kind: 'idempotent',
           permissions: [['delete', 'group', group]],

@@ -142,13 +142,14 @@ export function purge(
   expire(draft, from, nowMs, gaps)
   let purged = countOffsets(gaps, draft.nextOffset, upTo)
   for (const [offset, job] of draft.jobs()) {
-    if (includesLeased && job.state === 'leased' && job.transaction === undefined && offset < upTo) {
+    if (offset >= upTo) continue
+    if (includesLeased && job.state === 'leased' && job.transaction === undefined) {
       draft.set(offset, undefined)
       if (draft.isLost(offset)) continue
       if (job.isCancelled === true) draft.totals.cancelled++
       else purged++
     }
-    const isPassed = job.state === 'finished' && offset < upTo
+    const isPassed = job.state === 'finished'
     if (job.state !== 'ready' && !isPassed) continue
     draft.set(offset, undefined)
     // A marker in a key backlog is not part of the backlog's count. One beyond `nextOffset` is among the unscanned offsets.
