@@ -73,6 +73,7 @@ const FEATURES = {
   'log-out': { level: 9, title: 'the revocation of a session' },
   'cursor-topic-ids': { level: 9, title: 'topic ids in HTTP cursors' },
   'restored-tails': { level: 9, title: 'restoring a mirror with open transactions' },
+  'bounded-cancellations': { level: 9, title: 'a cancellation that keeps newer delayed records' },
   'bounded-purges': { level: 9, title: 'a purge that keeps newer jobs' },
 } as const satisfies Record<string, FeatureRow>
 
