@@ -142,8 +142,14 @@ export class Upkeep {
     if ((partition?.stableOffset ?? 0) < expiry.endOffset || (readyCount > options.lengthMax && !options.rejectsPublish)) return
     // Any held message may be a dead letter that has failed, or that another node, such as the previous home, is writing.
     if ((await this.#store.countHeld()) > 0) return
-    const [head] = await this.#store.peek(1)
-    expiry.isComplete = head === undefined || expiryOf(options, head) > expiry.dueMs
+    if ((await this.#store.peek(1)).length > 0) {
+      // A peek returns the oldest message, which is not the head if it was requeued at the back.
+      const [head] = await this.#leases.take(1)
+      if (head === undefined) return
+      if (expiryOf(options, head) <= expiry.dueMs) return this.#queue.drop(head.lease, head.message, 'expired')
+      await this.#leases.settle(head.lease, 'release')
+    }
+    expiry.isComplete = true
   }
 
   /** As in RabbitMQ, messages expire only at the head of the queue. Returns whether any did. */
