@@ -80,20 +80,22 @@ export class MessageCounter {
       const { nextOffset, ready, leased, delayed, dead, finishedAhead = 0, filter = [] } = await this.#summary(partition)
       const summaryMs = runtime.clock.monotonic()
       partition.checkLeadership(leaderEpoch)
+      const held = leased + delayed + dead
       const from = Math.max(nextOffset, partition.records.logStartOffset)
       const index = this.#indexAt(from, JSON.stringify([leaderEpoch, filter]))
       const readyOf = (unscanned: number): number => ready + Math.max(0, unscanned - finishedAhead)
       const upperBound = (): number => readyOf(index.offsets.size + countOffsets(partition.gaps, index.upTo, endOffset))
       const isFarFromLimit = upperBound() + APPEND_MESSAGES_MAX <= this.#lengthMax
       const isContiguous = partition.records.transactions === undefined && from >= partition.log.compactor.sparseBelow
-      while (index.upTo < endOffset && !(isFarFromLimit && isContiguous && filter.length === 0)) {
+      if (isFarFromLimit && isContiguous && filter.length === 0) return { ready: upperBound(), held }
+      while (index.upTo < endOffset) {
         index.scan ??= { startedMs: runtime.clock.monotonic(), done: this.#scan(partition, index, filter, endOffset) }
         const { startedMs, done } = index.scan
         const waitMs = startedMs + REPORT_WAIT_MS - runtime.clock.monotonic()
         if (waitMs <= 0 && isFarFromLimit && readyOf(index.offsets.size) > 0) break
         await waitAtMost(runtime.timers, waitMs > 0 ? waitMs : REPORT_WAIT_MS, done)
       }
-      if (runtime.clock.monotonic() - summaryMs <= SUMMARY_AGE_MAX_MS) return { ready: upperBound(), held: leased + delayed + dead }
+      if (runtime.clock.monotonic() - summaryMs <= SUMMARY_AGE_MAX_MS) return { ready: upperBound(), held }
     }
   }
 
