@@ -36,8 +36,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
 
   it('reject-publish admits messages up to its limit behind an aborted transaction', async () => {
     const channel = await channelTo(cluster())
-    await channel.assertQueue('rejecting', { maxLength: 8, overflow: 'reject-publish' })
-    for (const id of numbered(6)) await send(channel, 'rejecting', [id.padEnd(BODY_BYTES)])
+    await channel.assertQueue('rejecting', { maxLength: 14, overflow: 'reject-publish' })
+    for (const id of numbered(12)) await send(channel, 'rejecting', [id.padEnd(BODY_BYTES)])
     const { tm } = cluster()
     const aborted = tm.transaction(
       async (transaction) => {
@@ -48,7 +48,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     )
     await expect(aborted).rejects.toThrow('abort')
     await send(channel, 'rejecting', ['a', 'b'])
-    await expect.poll(() => readyIn(channel, 'rejecting')).toBe(8)
+    await expect.poll(() => readyIn(channel, 'rejecting')).toBe(14)
     await expect(send(channel, 'rejecting', ['c'])).rejects.toThrow('nacked')
   })
 })
