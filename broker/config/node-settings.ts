@@ -580,7 +580,7 @@ const ROWS = {
     field: 'limits.diskMinFreeBytes',
     type: size(0, 1024 * GIB),
     defaultText: '64MiB',
-    text: 'Minimum free disk space. Below it, produce requests are rejected so that metadata can still be written.',
+    text: 'Minimum free disk space. Below it, produce requests are rejected. Consumers may use half of this reserve to finish their backlog, and the rest is for metadata and compaction.',
   },
   'limits.handshake_timeout': {
     field: 'limits.handshakeTimeoutMs',

@@ -245,7 +245,7 @@ export class Partition implements LogListener, ParkingPlace {
   get isNeededFollower(): boolean {
     const { nodeId } = this.#host
     const { isr, minIsr } = this.#insync()
-    if (this.isLeader || !(isr.includes(nodeId) || this.#metadata.elr.includes(nodeId))) return false
+    if (this.#metadata.leader === nodeId || !(isr.includes(nodeId) || this.#metadata.elr.includes(nodeId))) return false
     return isr.filter((id) => id !== nodeId && this.#host.hasRoom(id)).length < minIsr
   }
 
