@@ -23,6 +23,12 @@ export interface OpenSession {
   /** Fails the channels whose leases cannot be extended. */
   checkLeases(nowMs: number): void
   fail(error: unknown): void
+  /** Like `fail`, but the connection closes without waiting for its publishes and settlements. */
+  abandon(error: unknown): void
+}
+
+interface LinkStatus {
+  forwardingError(): TidemarkError | undefined
 }
 
 export class Exchanges implements QueueHost {
@@ -35,6 +41,7 @@ export class Exchanges implements QueueHost {
   readonly queues: Map<string, LiveQueue> = new Map()
   /** The consumers of this node's sessions, including those that are being added. */
   readonly consumerIds: Set<string> = new Set()
+  readonly #status: LinkStatus
   readonly #timer: Timer
   readonly #unsubscribe: () => void
   #applied: MetadataImage
@@ -43,8 +50,9 @@ export class Exchanges implements QueueHost {
   #isolatedTicks = 0
   #closed: TidemarkError | undefined
 
-  constructor(broker: ExchangeDeps) {
+  constructor(broker: ExchangeDeps & { readonly status: LinkStatus }) {
     this.broker = broker
+    this.#status = broker.status
     this.topology = new TopologyClient(broker)
     this.replies = new Replies(broker)
     this.#applied = broker.view.image
@@ -56,9 +64,13 @@ export class Exchanges implements QueueHost {
     return this.usage.temporaryBytes + this.usage.retainedBytes
   }
 
-  /** Set if the node has had no controller for longer than a failover. It has then probably been fenced, and cannot learn that. */
+  /**
+   * Set if the node cannot serve sessions: it is behind a broken link, or has had no controller for longer than a failover. In that case
+   * it has probably been fenced, and cannot learn that.
+   */
   get isolation(): TidemarkError | undefined {
-    if (this.broker.hasMetadataLease() || this.#isolatedTicks * TICK_MS <= this.broker.router.failoverMs) return undefined
+    if (this.broker.hasMetadataLease() || this.#isolatedTicks * TICK_MS <= this.broker.router.failoverMs)
+      return this.#status.forwardingError()
     return new TidemarkError('UNAVAILABLE', 'the node cannot reach a controller; connect to another node')
   }
 
@@ -90,6 +102,8 @@ export class Exchanges implements QueueHost {
     const own = changedNodes.find(({ nodeId }) => nodeId === this.broker.config.nodeId)
     if (own?.fenced === true || (own?.fencedVersion ?? 0) > this.#applied.version)
       for (const session of this.sessions.values()) session.fail(new TidemarkError('UNAVAILABLE', 'the node has left its cluster'))
+    // After a demotion for a broken link, the homes requeue this node's messages.
+    if (own !== undefined) this.#abandonIfIsolated()
     if (changedAccess.length > 0) for (const session of this.sessions.values()) session.authorize()
     const { queues, consumers } = this.#applied.topology
     this.#applied = image
@@ -113,15 +127,21 @@ export class Exchanges implements QueueHost {
   #tick(): void {
     const { view, config, runtime } = this.broker
     this.#isolatedTicks = this.broker.hasMetadataLease() ? 0 : this.#isolatedTicks + 1
-    const { isolation } = this
-    for (const session of this.sessions.values()) {
-      if (isolation === undefined) session.checkLeases(runtime.clock.monotonic())
-      else session.fail(isolation)
-    }
+    this.#abandonIfIsolated()
+    for (const session of this.sessions.values()) session.checkLeases(runtime.clock.monotonic())
     for (const stored of view.image.topology.queues.values())
       if (homeOf(this.broker, stored) === config.nodeId && findQueue(view.image, stored.resource) !== undefined) this.queueOf(stored)
     for (const queue of this.queues.values()) queue.tick(runtime.clock.monotonic())
     if (!this.#isCleaning && this.broker.hasMetadataLease()) void this.#clean()
+  }
+
+  /** An orderly close would wait for the unreachable nodes. Instead, `#clean` removes the consumers and the exclusive queues. */
+  #abandonIfIsolated(): void {
+    const { isolation } = this
+    if (isolation === undefined) return
+    for (const session of this.sessions.values()) session.abandon(isolation)
+    this.sessions.clear()
+    this.consumerIds.clear()
   }
 
   /** The next tick repeats a removal that has failed. */

@@ -20,10 +20,16 @@ const TICK_MAX_MS = 1000
 /** The interval between two pings over a new connection. They are rare, because each may cost a TLS handshake. */
 const CONNECT_EVERY_MS = 10_000
 
+/** A broken link that the controller has not resolved for this many session timeouts will stay, because neither end can be demoted. */
+const UNRESOLVED_SESSIONS = 3
+
 export interface LinkMonitorParts {
   readonly runtime: Pick<Runtime, 'timers'>
   readonly nodeId: number
   readonly stallTimeoutMs: number
+  readonly sessionTimeoutMs: number
+  /** Whether this node has current metadata. */
+  readonly isUpToDate: () => boolean
   readonly view: MetadataView
   readonly channels: () => Promise<PeerChannels>
   /** Called when a link has broken. */
@@ -34,6 +40,8 @@ export interface LinkMonitorParts {
 interface Pending {
   readonly nodeEpoch: number
   ticks: number
+  /** The latest consecutive ticks in which the controller nevertheless regarded the broker as healthy. */
+  unresolvedTicks: number
   isPinging: boolean
   /** Whether the broker's host has refused the last connection, which shows that the network works. */
   isRefusing: boolean
@@ -70,6 +78,27 @@ export class LinkMonitor {
     return count > 0 && 2 * count >= this.#peers.length
   }
 
+  /** Whether some voter is beyond a broken link, although a majority of them responds and can therefore have an active controller. */
+  isCutOffFromQuorum(voterIds: readonly number[]): boolean {
+    const reached = new Set([this.#parts.nodeId, ...this.#reachedIds]).intersection(new Set(voterIds))
+    return 2 * reached.size > voterIds.length && voterIds.some((nodeId) => this.#isBroken(nodeId))
+  }
+
+  /**
+   * Why this node cannot reach every leader for clients that depend on its forwarding, if another node can. A demotion lasts until the
+   * end of its probation, so an intermittent link does not make this flap.
+   */
+  get forwardingProblem(): string | undefined {
+    const { view, nodeId, sessionTimeoutMs } = this.#parts
+    const degradation = view.image.nodes.get(nodeId)?.degradation
+    if (degradation?.cause === 'broken-link') return degradation.evidence
+    for (const [peerId, { unresolvedTicks }] of this.#pending) {
+      if (unresolvedTicks < this.#brokenTicks + (UNRESOLVED_SESSIONS * sessionTimeoutMs) / this.#tickMs) continue
+      if (this.#reachedIds.length > 0) return `node ${nodeId} could not reach node ${peerId}`
+    }
+    return undefined
+  }
+
   close(): void {
     this.#timer.cancel()
   }
@@ -79,10 +108,20 @@ export class LinkMonitor {
     return allBrokers(view.image).filter((node) => node.nodeId !== nodeId && isMonitored(node))
   }
 
+  get #reachedIds(): number[] {
+    return this.#peers.flatMap(({ nodeId, fenced }) => (fenced || this.#isBroken(nodeId) ? [] : nodeId))
+  }
+
+  #isBroken(nodeId: number): boolean {
+    return (this.#pending.get(nodeId)?.ticks ?? 0) >= this.#brokenTicks
+  }
+
   #tick(): void {
     const peers = this.#peers
     for (const [nodeId, pending] of this.#pending) {
-      if (!peers.some((peer) => peer.nodeId === nodeId && peer.nodeEpoch === pending.nodeEpoch)) this.#pending.delete(nodeId)
+      const peer = peers.find((one) => one.nodeId === nodeId && one.nodeEpoch === pending.nodeEpoch)
+      pending.unresolvedTicks = peer?.degradation === undefined && this.#parts.isUpToDate() ? pending.unresolvedTicks + 1 : 0
+      if (peer === undefined) this.#pending.delete(nodeId)
       else if (++pending.ticks === this.#brokenTicks) this.#parts.reportDue()
     }
     // Each failure adds a ping per tick, so that a node finds out quickly that it is cut off from a large cluster.
@@ -99,7 +138,14 @@ export class LinkMonitor {
 
   #select(peer: NodeMetadata | undefined, mustConnect: boolean): void {
     if (peer !== undefined && !this.#pending.has(peer.nodeId))
-      this.#pending.set(peer.nodeId, { nodeEpoch: peer.nodeEpoch, ticks: 0, isPinging: false, isRefusing: false, mustConnect })
+      this.#pending.set(peer.nodeId, {
+        nodeEpoch: peer.nodeEpoch,
+        ticks: 0,
+        unresolvedTicks: 0,
+        isPinging: false,
+        isRefusing: false,
+        mustConnect,
+      })
   }
 
   async #ping(peer: NodeMetadata, pending: Pending): Promise<void> {

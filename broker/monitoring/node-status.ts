@@ -13,8 +13,10 @@ export interface NodeStatus {
   storageError(): TidemarkError | undefined
   /** Whether the controller has fenced this node, so that it cannot lead partitions. */
   isFenced(): boolean
-  /** Whether this node reaches neither a controller nor half of the other brokers. */
+  /** Whether this node reaches no active controller, and the fault is probably on its own side of the network. */
   isIsolated(): boolean
+  /** Set while a broken link keeps this node from serving the clients that cannot connect to the leaders themselves. */
+  forwardingError(): TidemarkError | undefined
   /** The time since a controller last responded to this node. */
   controllerSilenceMs(): number
   /**

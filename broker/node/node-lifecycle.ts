@@ -152,7 +152,19 @@ export class NodeLifecycle {
 
   /** Whether this node has lost contact with the active controller, and the fault is probably on its own side of the network. */
   get isIsolated(): boolean {
-    return this.controllerSilenceMs >= this.#config.sessionTimeoutMs && this.#links?.isCutOff === true
+    if (this.#links === undefined || this.controllerSilenceMs < this.#config.sessionTimeoutMs) return false
+    if (this.#links.isCutOff) return true
+    // The second session timeout leaves time to replace a controller that has really failed.
+    const voterIds = this.#voters().map(({ nodeId }) => nodeId)
+    return this.controllerSilenceMs >= 2 * this.#config.sessionTimeoutMs && this.#links.isCutOffFromQuorum(voterIds)
+  }
+
+  /** The error for AMQP, STOMP, SQS and HTTP clients while a broken link keeps this node from forwarding their requests. */
+  get forwardingError(): TidemarkError | undefined {
+    const problem = this.#links?.forwardingProblem
+    if (problem === undefined) return undefined
+    const message = `node ${this.#config.nodeId} is behind a broken link (${problem}); connect to another node`
+    return new TidemarkError('UNAVAILABLE', message, { retryAfterMs: 1000, outcome: 'failed' })
   }
 
   get isFenced(): boolean {
@@ -309,13 +321,20 @@ export class NodeLifecycle {
 
   /** Resolves once the node may lead partitions. */
   async enter(): Promise<void> {
-    const { nodeId, stallTimeoutMs, electionTimeoutMs, advertiseWaitMs: timeoutMs } = this.#config
+    const { nodeId, stallTimeoutMs, sessionTimeoutMs, electionTimeoutMs, advertiseWaitMs: timeoutMs } = this.#config
     const parts = { runtime: this.#runtime, nodeId, channels: () => this.loadChannels() }
     const detection = this.#controllerNode && { ...this.#controllerNode, ...parts, stallTimeoutMs, electionTimeoutMs }
     if (detection !== undefined) this.#detectors = [new CrashDetector(detection), new StallDetector(detection)]
     await this.#orFailure(whenReachable({ ...parts, view: this.view, timeoutMs, signal: this.#stopSignal }))
     if (this.#config.roles.includes('broker'))
-      this.#links = new LinkMonitor({ ...parts, stallTimeoutMs, view: this.view, reportDue: () => this.heartbeatSoon() })
+      this.#links = new LinkMonitor({
+        ...parts,
+        stallTimeoutMs,
+        sessionTimeoutMs,
+        view: this.view,
+        isUpToDate: () => this.isUpToDate,
+        reportDue: () => this.heartbeatSoon(),
+      })
     this.#registration?.start()
     await this.#orFailure(this.#registration?.whenUnfenced())
   }

@@ -482,6 +482,7 @@ class Node implements RunningNode {
       storageError: () => dataDir.health.error,
       isFenced: () => cluster.isFenced,
       isIsolated: () => cluster.isIsolated,
+      forwardingError: () => cluster.forwardingError,
       controllerSilenceMs: () => cluster.controllerSilenceMs,
       slowQuorumWriteMs: () => cluster.controllerNode?.log.slowWriteMs,
       hasVote: () => cluster.controllerNode?.log.status.confState.voters.includes(this.nodeId) ?? true,

@@ -38,8 +38,8 @@ export interface NodeHealth {
  * Whether a load balancer should send requests to the node. An isolated node is not ready, because it cannot learn that it has been fenced.
  * Inspects no partitions, so it is cheap enough for frequent probes.
  */
-export function isNodeReady(broker: HealthDeps): boolean {
-  return broker.state === 'serving' && !broker.status.isFenced() && !broker.status.isIsolated()
+export function isNodeReady({ state, status }: HealthDeps): boolean {
+  return state === 'serving' && !status.isFenced() && !status.isIsolated() && status.forwardingError() === undefined
 }
 
 export function nodeHealth(_context: RequestContext, broker: HealthDeps): NodeHealth {
@@ -80,6 +80,8 @@ export function nodeHealth(_context: RequestContext, broker: HealthDeps): NodeHe
 
 function stateReasons(broker: HealthDeps): HealthReason[] {
   if (broker.state !== 'serving') return [{ code: 'NOT_SERVING', message: `the node is ${broker.state}` }]
+  const error = broker.status.forwardingError()
+  if (error !== undefined && !broker.status.isFenced()) return [{ code: 'NOT_SERVING', message: error.message }]
   return broker.status.isFenced()
     ? [
         {

@@ -14,7 +14,7 @@ import { stillStarting } from '../grpc/status.ts'
 import { ConnectCalls } from './connect-calls.ts'
 import { Console } from './console.ts'
 import { deferEvents, wantsEvents } from './event-stream.ts'
-import { accessOf, contextOf, type Exchange, isRegistryRequest, pathOf, replyError, replyJson } from './exchange.ts'
+import { accessOf, checkForwarding, contextOf, type Exchange, isRegistryRequest, pathOf, replyError, replyJson } from './exchange.ts'
 import type { HttpNode } from './http-node.ts'
 import { cancel, result, retryFailed, runNow, status } from './job-status.ts'
 import { NodeGateway } from './node-gateway.ts'
@@ -130,7 +130,7 @@ export class Api {
     if (isRegistryRequest(request)) return (await this.#registry.load()).handleRegistry(exchange, broker)
     if (await this.#handleConsole(exchange, broker)) return
     const { route, name } = routeOf(request.method, path)
-    broker.checkServing()
+    checkForwarding(broker)
     await route.handle(exchange, broker, contextOf(exchange, broker, await accessOf(broker, exchange)), name)
   }
 

@@ -34,13 +34,19 @@ export function wantsEvents({ method, headers }: http.IncomingMessage): boolean 
   return method === 'GET' && /\btext\/event-stream\b/.test(headers.accept ?? '')
 }
 
+export interface EventProgress {
+  readonly undecodableCount: () => number
+  /** An error that ends the stream, so that its client reconnects to another node. */
+  readonly nodeError: () => TidemarkError | undefined
+}
+
 /** Sends the records of `reader` as server-sent events, until `signal` aborts or reading fails with an error that is not retriable. */
 export async function streamEvents(
   response: http.ServerResponse,
   reader: TopicReader | FilteredReader,
   format: EventFormat,
   signal: AbortSignal,
-  undecodableCount: () => number,
+  { undecodableCount, nodeError }: EventProgress,
 ): Promise<void> {
   const { formatCursor } = format
   writeHead(response)
@@ -63,7 +69,7 @@ export async function streamEvents(
   }
   let failure: TidemarkError | undefined
   try {
-    while (!signal.aborted) await sendNext()
+    for (; !signal.aborted && failure === undefined; failure = nodeError()) await sendNext()
   } catch (error) {
     failure = TidemarkError.from(error)
   }

@@ -88,6 +88,13 @@ function authenticate(guard: Guard, { request, peer }: Exchange): Access | Promi
   return typeof caller === 'string' ? guard.forwarded(caller) : guard.admit(peer, authorization, peerOf(request.socket))
 }
 
+/** Throws unless the node can serve requests for any partition. */
+export function checkForwarding(broker: Broker): void {
+  broker.checkServing()
+  const error = broker.status.forwardingError()
+  if (error !== undefined) throw error
+}
+
 export function contextOf(exchange: Exchange, broker: Broker, access: Access): RequestContext {
   return new HttpContext(exchange, broker, access)
 }

@@ -73,7 +73,10 @@ export function createHttpServer(node: HttpNode): HttpServer {
       connectionsCheckingInterval: CHECK_EVERY_MS,
     },
     (request, response) => {
-      const guard = broker()?.guard
+      const current = broker()
+      // A load balancer chooses a node for each connection, so a client would otherwise stay with one that is not ready.
+      if (current !== undefined && !isNodeReady(current)) response.shouldKeepAlive = false
+      const guard = current?.guard
       const listenerIndex = listenerIndexes.get(request.socket) ?? 0
       const peer = clientAddressOf(guard, request)
       const exchange: Exchange = { request, response, timers, listenerIndex, peer, challenge: challengeOf(guard, request) }
@@ -137,7 +140,7 @@ async function serveHealthPage(broker: Broker | undefined, exchange: Exchange): 
         exchange,
         isReady ? 200 : 503,
         'text/plain',
-        isReady ? 'ok\n' : `${broker?.state === 'serving' ? 'fenced or isolated' : (broker?.state ?? 'starting')}\n`,
+        isReady ? 'ok\n' : `${broker?.state === 'serving' ? 'fenced, isolated or behind a broken link' : (broker?.state ?? 'starting')}\n`,
       )
       return
     }

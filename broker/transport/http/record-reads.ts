@@ -70,7 +70,10 @@ export async function readRecords(exchange: Exchange, broker: Broker, caller: Re
     }
     try {
       if (isStream)
-        await streamEvents(response, filtered ?? reader, { formatterOf, formatCursor: start.formatCursor }, signal, () => undecodableCount)
+        await streamEvents(response, filtered ?? reader, { formatterOf, formatCursor: start.formatCursor }, signal, {
+          undecodableCount: () => undecodableCount,
+          nodeError: () => broker.status.forwardingError(),
+        })
       else if (isRawValue) await replyValue(exchange, reader, Number(from), signal)
       else {
         const page = await filtered?.page({ limit, scanLimit, waitMs })

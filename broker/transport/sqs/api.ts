@@ -4,7 +4,7 @@ import { SQS_PERMISSIONS } from '../../access/required-permissions.ts'
 import type { Broker } from '../../broker.ts'
 import { RequestCounters } from '../../limits/counters.ts'
 import { stillStarting } from '../grpc/status.ts'
-import { contextOf, type Exchange, extendKeepAlive, reply } from '../http/exchange.ts'
+import { checkForwarding, contextOf, type Exchange, extendKeepAlive, reply } from '../http/exchange.ts'
 import { isHostTrusted, unknownHostProblem } from '../http/origins.ts'
 import { type BodyMemory, RequestBody } from '../http/request-body.ts'
 import { authenticate } from './authenticate.ts'
@@ -87,7 +87,7 @@ export async function handleSqs(exchange: Exchange, broker: Broker | undefined, 
 }
 
 async function run(exchange: Exchange, broker: Broker, name: ActionName, requestBody: RequestBody): Promise<object | undefined> {
-  broker.checkServing()
+  checkForwarding(broker)
   const { access, body } = await authenticate(exchange, broker, () => requestBody.read(BODY_BYTES_MAX))
   // This prevents DNS rebinding. A page of another origin cannot send the request at all, because CORS does not allow `X-Amz-Target`.
   if (access.principal === ANONYMOUS && !isHostTrusted(exchange.request, broker))

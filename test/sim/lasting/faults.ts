@@ -24,6 +24,8 @@ export interface LastingFault {
   readonly warning?: 'NODE_DEGRADED' | 'SLOW_QUORUM_STORE' | 'CLOCK_OFF'
   /** The fault is on the link to the peer, so health may name either end, and neither end has to serve HTTP requests. */
   readonly isOnLink?: true
+  /** Neither end of the link reaches the other, so one of them must fail `/readyz`. */
+  readonly hasUnreadyEnd?: true
   /** The fault may block the heartbeats of a suspect. If it is fenced, the warning is not required. */
   readonly mayLoseSession?: true
   /** The victim must serve HTTP requests like any other node. */
@@ -112,6 +114,7 @@ export const LASTING_FAULTS: readonly LastingFault[] = [
     warning: 'NODE_DEGRADED',
     mayLoseSession: true,
     isOnLink: true,
+    hasUnreadyEnd: true,
   },
   { name: 'frozen', begin: ({ victim }) => victim.life?.process.pause(), warning: 'NODE_DEGRADED', limitsMs: { write: 2500, job: 4000 } },
   { name: 'clock behind', begin: ({ victim }) => setClock(victim, -2 * HOUR_MS), warning: 'CLOCK_OFF', keepsServing: true },

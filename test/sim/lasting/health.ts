@@ -33,6 +33,10 @@ export async function checkHealth(parts: WorkloadParts, fault: LastingFault, { v
     const { status } = await cluster.run(http.request(node, '/readyz'))
     if ((status === 200) !== mustBeReady) report('readiness', `${when}, /readyz of node ${node.nodeId} returns ${status}`)
   }
+  if (fault.hasUnreadyEnd !== true) return
+  const responses = await cluster.run(Promise.all(suspects.map((node) => http.request(node, '/readyz'))))
+  const readyCount = responses.filter(({ status }) => status === 200).length
+  if (readyCount !== 1) report('readiness', `${when}, ${readyCount} ends of the broken link pass /readyz`)
 }
 
 /** Waits until no node reports a problem or a degraded node. */
