@@ -423,7 +423,11 @@ export class Delivery {
     return { kind: 'return' }
   }
 
-  #outcomeOf({ attempt, isLast }: ReceivedJob, kind: RequestKind, { status, problem, retryAfter, tookMs }: PostResult): SettlementOutcome {
+  #outcomeOf(
+    { attempt, isLast, uncountedAttempts = 0 }: ReceivedJob,
+    kind: RequestKind,
+    { status, problem, retryAfter, tookMs }: PostResult,
+  ): SettlementOutcome {
     if (problem === '') {
       this.#breaker.succeeded(kind)
       return { kind: 'done' }
@@ -434,7 +438,11 @@ export class Delivery {
     this.#breaker.failed(kind, nowMs - tookMs, nowMs)
     if (requestedDelayMs !== undefined && THROTTLING.has(status)) this.#breaker.hold(nowMs, requestedDelayMs)
     if (isLast ?? attempt >= this.webhook.attemptsMax) this.#history.deadLettered++
-    return { kind: 'retry', delayMs: retryDelayMs(attempt, this.webhook.backoffMs, requestedDelayMs, random.float()), reason: problem }
+    return {
+      kind: 'retry',
+      delayMs: retryDelayMs(attempt - uncountedAttempts, this.webhook.backoffMs, requestedDelayMs, random.float()),
+      reason: problem,
+    }
   }
 
   #recordAttempt(attempt: WebhookAttempt): void {

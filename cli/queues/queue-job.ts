@@ -2,6 +2,7 @@
 import { isUtf8 } from 'node:buffer'
 import type { Command } from 'commander'
 import type { JobId, Queue, QueueName } from '../../client/index.ts'
+import type { FailedAttempt } from '../../client/queue/job-client.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { parseJobId } from '../../protocol/jobs/job-ids.ts'
 import { printable } from '../../protocol/printable.ts'
@@ -30,7 +31,7 @@ export function addQueueJob(queue: Command): void {
       .option('-p, --partition <number>', "the partition of the job's record (required with a topic)")
       .option('--offset <offset>', "the offset of the job's record (required with a topic)")
       .action((idOrTopic: string, _flags: JobFlags, command: Command) => runFor(idOrTopic, command.optsWithGlobals(), action))
-  add('status', 'show the state, progress and result of a job', status)
+  add('status', 'show the state, progress, recent errors and result of a job', status)
   add('result', 'wait for a job to finish, and print its result', result).option('--wait <duration>', 'how long to wait; default: no limit')
   add('cancel', 'cancel a job, and stop its worker if it is running; exits with status 4 if it has finished', cancel).option(
     '--free-dedupe',
@@ -78,18 +79,29 @@ const status: JobAction = async (queue, job, { output }) => {
     warning,
     waitingFor,
     duplicateOf,
+    nextAttemptAt,
+    errors,
   } = await queue.status(job)
   if (warning !== undefined) warn(warning)
   const finished = output === 'table' ? { finished: finishedAt && isoOf(finishedAt) } : { finishedAt }
   const content = bytes === undefined || isUtf8(bytes) ? { result: bytes?.toString() } : { resultBase64: bytes.toString('base64') }
   const fields = { state, attempts, progress, ...finished, reason: reason || undefined, ...(causedBy && { causedBy }), ...content }
-  if (output !== 'table') return printOne({ ...fields, stack, duplicateOf, waitingFor }, output)
+  if (output !== 'table') return printOne({ ...fields, nextAttemptAt, errors, stack, duplicateOf, waitingFor }, output)
   await printOne(
-    { ...fields, ...(duplicateOf && { duplicateOf: `partition ${duplicateOf.partition}, offset ${duplicateOf.offset}` }) },
+    {
+      ...fields,
+      ...(nextAttemptAt && { 'next attempt': isoOf(nextAttemptAt) }),
+      ...(duplicateOf && { duplicateOf: `partition ${duplicateOf.partition}, offset ${duplicateOf.offset}` }),
+    },
     output,
   )
+  if (errors !== undefined) await write(`recent errors\n${errors.map(errorLine).join('')}`)
   if (stack !== undefined) await write(`\n${printable(stack, '\n')}\n`)
   if (waitingFor !== undefined) await write(`waiting for\n${waitingFor.map((id) => `  ${printable(id)}\n`).join('')}`)
+}
+
+function errorLine({ attempt, failedAt, reason }: FailedAttempt): string {
+  return `  attempt ${attempt}, ${isoOf(failedAt)}: ${printable(reason)}\n`
 }
 
 const result: JobAction = async (queue, job, { wait }) => {

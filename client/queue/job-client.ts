@@ -21,6 +21,16 @@ export interface JobId {
   readonly offset: bigint | number
 }
 
+/** A failed attempt of a job. */
+export interface FailedAttempt {
+  /** The `attempt` of the job that the handler received. */
+  readonly attempt: number
+  /** When the attempt failed, in milliseconds since 1970. */
+  readonly failedAt: number
+  /** The error message, up to 512 bytes. */
+  readonly reason: string
+}
+
 /** The status of a job. */
 export interface JobStatus<Result = Buffer> {
   /**
@@ -37,6 +47,10 @@ export interface JobStatus<Result = Buffer> {
   readonly result: Result | undefined
   /** Why a job has failed or has no outcome. Empty in other states. */
   readonly reason: string
+  /** When the backoff of a job that awaits a retry ends, in milliseconds since 1970. */
+  readonly nextAttemptAt?: number
+  /** The last failed attempts of an unfinished job, oldest first. The queue keeps up to three. */
+  readonly errors?: readonly FailedAttempt[]
   /** The stack trace of a failed job, up to 4 KiB, if its worker has sent one. */
   readonly stack?: string
   /** The id of the direct or indirect dependency whose failure has caused this one. Retrying that job resumes this one. */
@@ -171,6 +185,7 @@ export class JobClient<Result> {
       result: decoded as Result | undefined,
       reason,
       finishedAt: finishedMs || undefined,
+      ...retryFieldsOf(job),
       ...(stack !== undefined && { stack }),
       ...(cause && { causedBy: cause.id }),
       ...(warning !== undefined && { warning }),
@@ -206,6 +221,14 @@ export class JobClient<Result> {
     if (topic !== this.#queue.topic)
       throw new TidemarkError('USAGE', `the receipt is for topic ${topic}, but the queue reads ${this.#queue.topic}`)
     return { partition, offset }
+  }
+}
+
+/** The fields that explain why and when a job is retried. */
+export function retryFieldsOf({ nextAttemptMs, errors }: JobStatusMessage): Pick<JobStatus, 'nextAttemptAt' | 'errors'> {
+  return {
+    ...(nextAttemptMs !== undefined && { nextAttemptAt: nextAttemptMs }),
+    ...(errors && { errors: errors.errors.map(({ attempt, failedMs, reason }) => ({ attempt, failedAt: failedMs, reason })) }),
   }
 }
 

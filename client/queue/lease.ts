@@ -11,6 +11,8 @@ export class Lease {
   readonly delivery: Delivery
   readonly partition: number
   readonly attempt: number
+  /** Like `attempt`, but only of the deliveries that count towards `retry.attempts`. */
+  readonly countedAttempt: number
   readonly record: RecordView
   /** The options in the record's headers. */
   readonly options: JobHeaders | undefined
@@ -51,10 +53,16 @@ export class Lease {
   isAborted = false
   readonly #abortController = new AbortController()
 
-  constructor(parts: Pick<Lease, 'delivery' | 'partition' | 'attempt' | 'record' | 'options' | 'isSuspect' | 'arrivedMs' | 'untilMs'>) {
+  constructor(
+    parts: Pick<
+      Lease,
+      'delivery' | 'partition' | 'attempt' | 'countedAttempt' | 'record' | 'options' | 'isSuspect' | 'arrivedMs' | 'untilMs'
+    >,
+  ) {
     this.delivery = parts.delivery
     this.partition = parts.partition
     this.attempt = parts.attempt
+    this.countedAttempt = parts.countedAttempt
     this.record = parts.record
     this.options = parts.options
     this.isSuspect = parts.isSuspect

@@ -284,7 +284,7 @@ export class WorkSession<K, V> {
     if (!lease.isAborted) this.#report(lease, job, error)
     lease.abort(error)
     const retry = (): void => {
-      if (lease.endError === undefined) this.#settle(lease, job, JobOutcome.RETRY, this.#backoffMs(lease.attempt), error.message)
+      if (lease.endError === undefined) this.#settle(lease, job, JobOutcome.RETRY, this.#backoffMs(lease.countedAttempt), error.message)
     }
     if (!this.#worker.blocksOthers(lease)) return retry()
     let isHung = true
@@ -347,7 +347,7 @@ export class WorkSession<K, V> {
     this.#report(lease, job, error ?? new Error(`the handler threw ${String(error)}`))
     // The node keeps only the trace of the last attempt.
     if (outcome === JobOutcome.REJECT || lease.attempt >= this.#settings.attemptsMax) lease.stack = stackWithCauses(error)
-    this.#settle(lease, job, outcome, outcome === JobOutcome.RETRY ? this.#backoffMs(lease.attempt) : 0, reasonWithCauses(error))
+    this.#settle(lease, job, outcome, outcome === JobOutcome.RETRY ? this.#backoffMs(lease.countedAttempt) : 0, reasonWithCauses(error))
   }
 
   /** Reports the outcome of a job to the node. Does not wait for the response, so the next handler can start immediately. */

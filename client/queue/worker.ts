@@ -377,7 +377,8 @@ export class Worker {
    * Starts tracking a job that the node has leased to this worker. The lease counts from `respondedMs`, the earliest time at which the node
    * can have responded.
    */
-  #addLease({ partition, holder }: InFlightRequest, { offset, attempt, leaseMs, record, suspect }: LeasedJob, respondedMs: number): void {
+  #addLease({ partition, holder }: InFlightRequest, job: LeasedJob, respondedMs: number): void {
+    const { offset, attempt, uncountedAttempts = 0, leaseMs, record, suspect } = job
     const arrivedMs = this.#client.runtime.clock.monotonic()
     const { timestampMs, key, value, headers } = fromRecordMessage(record)
     const lease = new Lease({
@@ -386,6 +387,7 @@ export class Worker {
       attempt,
       record: { offset, timestampMs, key, value, headers },
       options: validJobHeaders(headers, this.#settings.topic),
+      countedAttempt: attempt - uncountedAttempts,
       isSuspect: suspect,
       arrivedMs,
       untilMs: respondedMs + leaseMs,

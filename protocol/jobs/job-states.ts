@@ -22,6 +22,13 @@ export function isFinalState(state: JobStateName): boolean {
   return JOB_STATE_NAMES.indexOf(state) >= JOB_STATE_NAMES.indexOf('completed')
 }
 
+/** A failed attempt of an unfinished job. See `jobs.proto`. */
+export interface JobError {
+  readonly attempt: number
+  readonly failedMs: number
+  readonly reason: string
+}
+
 const NO_RESULT: Partial<Record<JobStateName, readonly [code: ErrorCode, summary: string]>> = {
   unknown: ['UNKNOWN_JOB', 'does not exist'],
   failed: ['JOB_FAILED', 'has failed'],

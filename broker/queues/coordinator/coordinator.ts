@@ -215,6 +215,7 @@ export class QueueCoordinator {
       neverRun: known?.progress?.review && request.rescanned && (await this.#parts.neverRun(known, request.rescanned)),
       leasesMax: settings.leases,
       unfinishedMax: this.capacity(settings.unfinished, known?.trackedCount ?? 0, JOB),
+      isMemoryFull: this.#parts.stateMemory.usedBytes >= this.#parts.stateMemory.maxBytes,
       allowsBacklogs: allNodesSupport(view.image, 'key-backlogs'),
       isCompacted: config !== undefined && isCompacted(config),
       gaps: this.#gapsOf(queueId, request.gaps),
@@ -610,10 +611,11 @@ function queuesOf(shard: QueueShard, { group, topicId, topicIds }: QueueFilter):
 
 /** The lease durations exclude `graceMs`. */
 function answerOf(result: WorkerResult, nowMs: number, graceMs: number): WorkerResponse {
-  const leased = result.leased.map(({ offset, attempt, untilMs, isSuspect, isLast, expiresMs }) => ({
+  const leased = result.leased.map(({ offset, attempt, untilMs, isSuspect, isLast, uncountedAttempts, expiresMs }) => ({
     offset,
     attempt,
     isLast,
+    uncountedAttempts,
     leaseMs: Math.max(0, untilMs - nowMs - graceMs),
     startWithinMs: expiresMs && Math.max(0, Math.floor(expiresMs - nowMs)),
     isSuspect,

@@ -39,6 +39,8 @@ export interface DeliveredJob {
   readonly isSuspect: boolean
   /** True if this is the job's last attempt, so that a retry would dead-letter it. Undefined if unknown. */
   readonly isLast?: boolean | undefined
+  /** See `uncountedAttemptsOf` in `../state/attempts.ts`. Undefined if there are none. */
+  readonly uncountedAttempts?: number | undefined
 }
 
 export interface JobResponse {

@@ -29,6 +29,11 @@ export function isLastAttempt({ attempts, excusedCount, attemptsMax }: Job): boo
   return attempts - excusedCount >= attemptsMax
 }
 
+/** How many of the job's deliveries do not count towards its attempts: excused expiries, and those before it was retried manually. */
+export function uncountedAttemptsOf({ excusedCount, options }: Job): number {
+  return excusedCount + (options?.firstAttempt ?? 1) - 1
+}
+
 /**
  * Returns the job's state after the worker requested a retry. The worker survived to report the failure, so the job is no longer suspected
  * of crashing workers.

@@ -26,6 +26,8 @@ export interface RoundContext extends IntakeLimits, LeaseContext {
   readonly cutoffOffset?: number
   /** Leaders of earlier epochs are fenced, because this one may already have retired the worker ids of their rounds. */
   readonly latestLeaderEpoch?: number
+  /** True if the node has reached `limits.state_memory`. */
+  readonly isMemoryFull?: boolean
   /** Whether a review ignores a rescanned record, by offset. */
   readonly neverRun?: ReadonlyMap<number, boolean> | undefined
 }
@@ -59,6 +61,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
   )
   draft.nowMs = context.nowMs
   draft.endOffset = request.endOffset
+  draft.keepsErrors = context.isMemoryFull !== true
   const isLogContinuous = leader === undefined || acceptLeader(draft, leader, context)
   if (!endAdvanceLease(draft, request, isLogContinuous)) return { records: [], results: [], isDeferred: true }
   draft.keepsResults ||= request.calls.some(({ reportsResults }) => reportsResults)

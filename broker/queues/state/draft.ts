@@ -1,4 +1,5 @@
 /** A copy-on-write view of a queue's state while one decision changes it. `records` returns the changes to write. Pure. */
+import { errorsAfter, QUEUE_ERROR_BYTES_MAX } from './job-errors.ts'
 import { isBlocked } from './option-state.ts'
 import { copyProgress, isSameProgress, type Mutable, progressAt } from './progress.ts'
 import {
@@ -51,6 +52,8 @@ export class Draft {
   lastRank: number
   /** Whether the queue stores the outcomes of failed and superseded jobs. Once true, it stays true. */
   keepsResults: boolean
+  /** False while the node's state memory is full. */
+  keepsErrors = true
   /** See `RoundResponse`. */
   hasSkippedJobs: true | undefined
   readonly totals: Mutable<QueueTotals>
@@ -147,6 +150,15 @@ export class Draft {
     else this.#fresh.delete(offset)
     if (job?.rank !== undefined) this.lastRank = Math.max(this.lastRank, job.rank)
     if (job?.latest !== undefined) this.#addDigest(job.latest.digest, offset)
+  }
+
+  /** Adds the reason of a failed attempt to the errors of a job that will be delivered again. */
+  addError(offset: number, reason: string, failedMs: number): void {
+    const job = this.job(offset)
+    if (job?.state !== 'ready') return
+    const freeBytes = this.keepsErrors ? QUEUE_ERROR_BYTES_MAX - this.#state.errorBytes : 0
+    const errors = errorsAfter(job, { attempt: job.attempts, failedMs, reason }, this.#block(blockOf(offset)), freeBytes)
+    this.set(offset, { ...job, errors })
   }
 
   /** Lets this decision lease a job that the state holds back for a review. */

@@ -2,7 +2,7 @@
 import type { LeaseRules } from '../../../protocol/jobs/queue-rules.ts'
 import { isExchangeWorker } from '../exchange-workers.ts'
 import { firstFreeAttempt } from './advance-lease.ts'
-import { afterReject, isLastAttempt, UNLIMITED_ATTEMPTS } from './attempts.ts'
+import { afterReject, isLastAttempt, uncountedAttemptsOf, UNLIMITED_ATTEMPTS } from './attempts.ts'
 import type { Draft } from './draft.ts'
 import { expiryOf } from './option-state.ts'
 import { type Job, type QueueState, rankOf } from './queue-state.ts'
@@ -25,6 +25,8 @@ export interface GrantedLease {
   readonly untilMs: number
   readonly isSuspect: boolean
   readonly isLast: boolean
+  /** Undefined if there are none. */
+  readonly uncountedAttempts: number | undefined
   /** When the job is overdue unless it has reached its worker. Undefined if it has no expiry time or has started before. */
   readonly expiresMs: number | undefined
 }
@@ -84,6 +86,7 @@ export function leaseJobs(
         isSuspect,
         latest: job.latest,
         options: job.options,
+        errors: job.errors,
       }
       // After its last receive, a message keeps its place, so that a backlog does not delay its dead letter.
       const isRequeued = isSqs && held.attempts >= REQUEUE_AFTER_RECEIVES && !isLastAttempt(held)
@@ -105,5 +108,14 @@ function isolationOf({ isSuspect }: Job, { max, reportsStart }: LeaseRequest): J
 
 export function grantedLeaseOf(offset: number, job: Job): GrantedLease {
   const expiresMs = (job.attempts === 1 && job.options?.expiresMs) || undefined
-  return { offset, attempt: job.attempts, untilMs: job.timeMs, isSuspect: job.isSuspect, isLast: isLastAttempt(job), expiresMs }
+  const uncountedAttempts = uncountedAttemptsOf(job) || undefined
+  return {
+    offset,
+    attempt: job.attempts,
+    untilMs: job.timeMs,
+    isSuspect: job.isSuspect,
+    isLast: isLastAttempt(job),
+    uncountedAttempts,
+    expiresMs,
+  }
 }

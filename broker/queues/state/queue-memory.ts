@@ -13,6 +13,9 @@ export const JOB: ItemKind = { bytes: 256, isNeeded: false }
 /** What a job needs in addition if it is ordered by key, can be superseded, or has options. */
 export const JOB_PART_BYTES = 192
 
+/** The memory for each stored byte of the errors of jobs. An error takes more as an object than in its block. */
+export const ERROR_MEMORY_FACTOR = 8
+
 /** The lookups of a job that waits for its dependencies. */
 export const BLOCKED_JOB_BYTES = 1536
 

@@ -11,6 +11,7 @@ import {
   QueueRecordState,
 } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { emptyMessage } from '../../../protocol/grpc/empty-message.ts'
+import { addBlockErrors, encodeBlockErrors } from './job-errors.ts'
 import { stacksOf } from './job-stacks.ts'
 import { addBlockOptions, decodeOptionRecord, encodeBlockOptions, encodeOptionRecord } from './option-records.ts'
 import { isOptionRecord } from './option-state.ts'
@@ -118,6 +119,7 @@ function valueOfBlock(block: Block): QueueBlockValue {
     if (job.worker !== '' && !value.workers.includes(job.worker)) value.workers.push(job.worker)
     if (job.reason !== '') value.reasons[value.offsets.length] = job.reason
     if (job.stack !== undefined && value.stacks.length === 0) value.stacks = stacksOf(block)
+    if (job.errors !== undefined) value.errors ??= encodeBlockErrors(block)
     value.offsets.push(offset)
     value.states.push(STATES[job.state])
     value.attempts.push(job.attempts)
@@ -215,6 +217,7 @@ function blockOfValue(value: QueueBlockValue): Block {
     for (const offset of offsets) if (block[offset]?.state === 'dead') block[offset] = { ...block[offset], stack: text }
   if (value.latest !== undefined) addLatest(block, value.latest)
   if (value.options !== undefined) addBlockOptions(block, value.options)
+  if (value.errors !== undefined) addBlockErrors(block, value.errors)
   for (const offset of value.extras?.finished ?? []) if (offset < BLOCK_OFFSETS) block[offset] = FINISHED_JOB
   for (const { offsets, ...transaction } of value.extras?.pendingAcks ?? [])
     for (const offset of offsets) {

@@ -11,11 +11,13 @@
  * without unfinished jobs is deleted, so the size of the state depends on the unfinished jobs and not on the length of the partition.
  */
 import type { QueueAdvanceLease, QueuePendingLetters, RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
+import type { JobError } from '../../../protocol/jobs/job-states.ts'
 import type { ProducerEpoch } from '../../transactions/markers.ts'
+import { errorBytesOf } from './job-errors.ts'
 import { stackBytesOf } from './job-stacks.ts'
 import { expiryOf, isBlocked, isOptionRecord, type OptionRecord, OptionState, type StoredOptions } from './option-state.ts'
 import { KeyLimits } from '../limits/key-limits.ts'
-import { BLOCK_BYTES, ENTRY_BYTES, JOB, JOB_PART_BYTES, QUEUE_BYTES } from './queue-memory.ts'
+import { BLOCK_BYTES, ENTRY_BYTES, ERROR_MEMORY_FACTOR, JOB, JOB_PART_BYTES, QUEUE_BYTES } from './queue-memory.ts'
 import { type ResultRecord, ResultState } from '../results/result-state.ts'
 import { TimeQueue } from './time-queue.ts'
 
@@ -84,6 +86,8 @@ export interface Job {
   readonly latest?: LatestKey | undefined
   /** Set if the job's record has options: see `option-state.ts`. */
   readonly options?: StoredOptions | undefined
+  /** The errors of recent attempts: see `job-errors.ts`. */
+  readonly errors?: readonly JobError[] | undefined
 }
 
 /** See `../limits/latest.ts`. */
@@ -168,6 +172,7 @@ export const NEW_JOB: Job = {
   isSuspect: false,
   latest: undefined,
   options: undefined,
+  errors: undefined,
 }
 
 export const FINISHED_JOB: Job = { ...NEW_JOB, state: 'finished' }
@@ -320,6 +325,7 @@ export class QueueState {
   #leasedCount = 0
   #jobBytes = 0
   #stackBytes = 0
+  #errorBytes = 0
   #lastRank = 0
 
   constructor(queueId: QueueId) {
@@ -346,11 +352,16 @@ export class QueueState {
 
   get memoryBytes(): number {
     const ownBytes = QUEUE_BYTES + this.#blocks.size * BLOCK_BYTES + (this.#progress?.backlogs.length ?? 0) * ENTRY_BYTES
-    return ownBytes + this.#jobBytes + this.options.memoryBytes + this.results.memoryBytes
+    return ownBytes + this.#jobBytes + this.#errorBytes * ERROR_MEMORY_FACTOR + this.options.memoryBytes + this.results.memoryBytes
   }
 
   get stackBytes(): number {
     return this.#stackBytes
+  }
+
+  /** The stored size of the jobs' errors. */
+  get errorBytes(): number {
+    return this.#errorBytes
   }
 
   /** The highest `Job.rank` so far, or 0. */
@@ -536,11 +547,15 @@ export class QueueState {
     const isEmpty = block.every((job) => job === undefined)
     if (isEmpty) this.#blocks.delete(number)
     else this.#blocks.set(number, block)
+    let hasOtherErrors = false
     for (let index = 0; index < BLOCK_OFFSETS; index++) {
       const previous = before[index]
       const after = block[index]
-      if (previous !== after) this.#changed(number * BLOCK_OFFSETS + index, previous, after)
+      if (previous === after) continue
+      this.#changed(number * BLOCK_OFFSETS + index, previous, after)
+      hasOtherErrors ||= previous?.errors !== after?.errors
     }
+    if (hasOtherErrors) this.#errorBytes += errorBytesOf(block) - errorBytesOf(before)
     if (hadDead || this.#dead.size > 0) this.#stackBytes += stackBytesOf(block) - stackBytesOf(before)
   }
 

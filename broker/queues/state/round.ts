@@ -122,6 +122,8 @@ export interface DecidedLease {
   readonly isSuspect: boolean
   /** True if this is the job's last attempt, so that a retry would dead-letter it. Undefined if the coordinator runs an earlier version. */
   readonly isLast?: boolean | undefined
+  /** See `uncountedAttemptsOf` in `attempts.ts`. Undefined if there are none. */
+  readonly uncountedAttempts?: number | undefined
   /** The time left until the job is overdue. Undefined if it has no expiry time or has started before. */
   readonly startWithinMs?: number | undefined
 }

@@ -8,7 +8,8 @@ import { withStack } from './job-stacks.ts'
 import { finishOverdue } from './option-decisions.ts'
 import { type Job, type QueueState, transactionKey } from './queue-state.ts'
 import type { Settlement, WorkerCall } from './round.ts'
-import { isDeadLetterHolder } from '../exchange-workers.ts'
+import { isSqsWorker } from './sqs-rules.ts'
+import { isDeadLetterHolder, isExchangeWorker } from '../exchange-workers.ts'
 import { isWebhookWorker } from '../webhook-queues.ts'
 
 /** Maximum number of leases and backoffs that one decision expires. */
@@ -16,6 +17,8 @@ const DUE_MAX = 1000
 
 /** The completion of a job with an id is always recorded, because other jobs can depend on it. */
 const NO_RESULTS = 'its worker reports no results'
+
+const LEASE_EXPIRED = 'the lease expired before the worker settled the job'
 
 /**
  * Applies one settlement. Returns an error if the worker no longer holds the lease, the partition has lost the record, or the job is
@@ -66,6 +69,7 @@ export function settle(
     case 'retry': {
       const retried = withStack(afterRetry(job, nowMs, outcome.delayMs, outcome.reason, rules), outcome.stack, draft.stackBytes)
       draft.set(offset, afterExchangeRetry(draft, job, retried, outcome.reason, nowMs))
+      if (hasErrors(job)) draft.addError(offset, outcome.reason, nowMs)
       totals.failed++
       break
     }
@@ -111,10 +115,17 @@ export function expireDueJobs(state: QueueState, draft: Draft, nowMs: number, ru
       // The worker of a webhook is a node, so its leases expire only if that node fails or cannot reach the coordinator.
       const isOutage = state.isRestartedLease(offset, job) || isWebhookWorker(job.worker)
       draft.set(offset, afterExpiry(job, nowMs, rules, isOutage))
-      if (job.isolation !== 'pending') draft.totals.failed++
+      if (job.isolation === 'pending') continue
+      if (hasErrors(job)) draft.addError(offset, LEASE_EXPIRED, nowMs)
+      draft.totals.failed++
     }
   }
   finishOverdue(state, draft, nowMs)
+}
+
+/** AMQP, STOMP and SQS clients report no errors, and return messages routinely. */
+function hasErrors({ worker }: Job): boolean {
+  return !isExchangeWorker(worker) && !isSqsWorker(worker)
 }
 
 /** The outcome of a retried job must replace its failure. */

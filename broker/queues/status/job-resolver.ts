@@ -6,7 +6,7 @@ import { levelOf } from '../../../controller/metadata/feature-levels.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { tokenOf } from '../../../protocol/jobs/job-headers.ts'
-import { isTimedToken, parseJobId, timeOfToken } from '../../../protocol/jobs/job-ids.ts'
+import { isDelayedToken, isTimedToken, parseJobId, timeOfToken } from '../../../protocol/jobs/job-ids.ts'
 import { missingResultError } from '../../../protocol/jobs/job-states.ts'
 import { logRangeOf } from '../../records/read-batches.ts'
 import { LONG_POLL_GRACE_MS, type Router, THIS_NODE } from '../../records/router.ts'
@@ -36,6 +36,7 @@ const POLL_MAX_MS = 1000
 const NEVER_ABORTED = new AbortController().signal
 
 const NOT_FOUND = 'it was not added, its transaction has not committed, or it and its outcome have been removed'
+const DELAYED_NOT_FOUND = 'its delayed record was cancelled or purged, it was not added, or it and its outcome have been removed'
 const FIRST_LOST = 'it is a duplicate of a job that was lost in an unclean election'
 
 /** The states in which the queue may lack a job's token, because it has not admitted the job or has no outcome for it. */
@@ -222,7 +223,7 @@ export class JobResolver {
     for (const target of missing) {
       const where = found.get(target.token as string)
       if (typeof where === 'number' && !target.rejected.includes(where)) target.offset = where
-      else target.status = typeof where === 'string' ? plainStatus(0, where) : { ...plainStatus(0, 'unknown'), reason: NOT_FOUND }
+      else target.status = typeof where === 'string' ? plainStatus(0, where) : notFoundStatus(target.token as string)
     }
     const unknown = missing.filter(({ status }) => status?.state === 'unknown')
     if (unknown.length === 0 || !(await hasDiverged(this.#broker, place, progress))) return
@@ -338,6 +339,10 @@ function mayHaveToken({ state, token: stored, duplicateOf }: JobStatus, token: s
 function mayBeFirstJob({ firstTokenHash }: Target, { state, tokenHash }: JobStatus, inLog: number | undefined): boolean {
   const known = inLog ?? tokenHash
   return known === undefined ? TOKENLESS_STATES.includes(state) : known === firstTokenHash
+}
+
+function notFoundStatus(token: string): JobStatus {
+  return { ...plainStatus(0, 'unknown'), reason: isDelayedToken(token) ? DELAYED_NOT_FOUND : NOT_FOUND }
 }
 
 function offsetOf({ offset, duplicateOf }: Target): number {

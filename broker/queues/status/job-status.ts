@@ -1,6 +1,6 @@
 /** Derives the status of a job from the state of its queue, and decides its cancellation. Pure. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { isFinalState, type JobStateName } from '../../../protocol/jobs/job-states.ts'
+import { isFinalState, type JobError, type JobStateName } from '../../../protocol/jobs/job-states.ts'
 import { Draft } from '../state/draft.ts'
 import { stackOf } from '../state/job-stacks.ts'
 import type { JobPosition } from '../deduplication/claim-table.ts'
@@ -36,6 +36,10 @@ export interface JobStatus {
   readonly cause?: (CausingJob & { readonly reason: string }) | undefined
   /** See `../retries/retry-info.ts`. Empty while the job's dead letter is being written. */
   readonly retryInfo?: string | undefined
+  /** When the job's backoff ends, in milliseconds since 1970. */
+  readonly nextAttemptMs?: number | undefined
+  /** The recent errors of an unfinished job, oldest first. */
+  readonly errors?: readonly JobError[] | undefined
 }
 
 /** What the state of a queue says about a job. For the last two, the caller must read a log to find out more. */
@@ -62,8 +66,9 @@ export function hasEnded(job: JobLookup | undefined): boolean {
   return job !== undefined && (isFinal(job) || job.state === 'unknown')
 }
 
-export function sizeOfStatus({ result, progress, reason, stack, cause }: JobStatus): number {
-  return (result?.length ?? 0) + progress.length + reason.length + (stack?.length ?? 0) + (cause?.reason.length ?? 0)
+export function sizeOfStatus({ result, progress, reason, stack, cause, errors }: JobStatus): number {
+  const errorBytes = errors?.reduce((sum, error) => sum + Buffer.byteLength(error.reason), 0) ?? 0
+  return errorBytes + (result?.length ?? 0) + progress.length + reason.length + (stack?.length ?? 0) + (cause?.reason.length ?? 0)
 }
 
 export function plainStatus(offset: number, state: JobStatus['state']): JobStatus {
@@ -92,11 +97,13 @@ export function lookUpJob(state: QueueState, offset: number, keys: KeyHashes): J
     const isInBacklog = isBacklogged(state, offset, keys)
     if (isInBacklog !== false) return isInBacklog ? plainStatus(offset, 'waiting') : { offset, state: 'needs-key' }
   } else if (job.state !== 'finished' && job.isCancelled !== true) {
-    const { attempts, reason, timeMs } = job
+    const { attempts, reason, timeMs, errors } = job
     const token = job.options?.token
     if (job.state === 'dead')
       return { ...NO_DETAILS, offset, state: 'failed', attempts, reason, finishedMs: timeMs, token, stack: stackOf(job), retryInfo: '' }
-    return { ...NO_DETAILS, offset, state: job.state === 'leased' ? 'running' : timeMs > 0 ? 'delayed' : 'waiting', attempts, token }
+    if (job.state === 'ready' && timeMs > 0)
+      return { ...NO_DETAILS, offset, state: 'delayed', attempts, token, errors, nextAttemptMs: Math.ceil(timeMs) }
+    return { ...NO_DETAILS, offset, state: job.state === 'leased' ? 'running' : 'waiting', attempts, token, errors }
   }
   const { results } = state
   const outcome = results.unarchived(offset)

@@ -104,7 +104,8 @@ function jobOf(topic: string, fields: Partial<Record<(typeof JOB_FIELDS)[number]
 function replyStatus(exchange: Exchange, httpStatus: number, job: JobStatus, applied?: boolean): void {
   const { state, attempts, progress, result, stack, finishedMs, warning, waitingFor } = job
   const duplicateOf = job.duplicateOf && { partition: job.duplicateOf.partition, offset: job.duplicateOf.offset }
-  const failure = { reason: reasonWithCause(job) || undefined, stack, causedBy: job.cause?.id }
+  const errors = job.errors?.map(({ attempt, failedMs, reason }) => ({ attempt, failedAt: failedMs, reason }))
+  const failure = { reason: reasonWithCause(job) || undefined, stack, causedBy: job.cause?.id, nextAttemptAt: job.nextAttemptMs, errors }
   const fields = { applied, state, attempts, ...failure, finishedAt: finishedMs || undefined, warning, waitingFor, duplicateOf }
   const members = [JSON.stringify(fields).slice(1, -1)]
   if (progress !== '') members.push(`"progress":${compactJson(progress)}`)

@@ -95,6 +95,11 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       reason: described(text, 'Why a finished job has no result.'),
       stack: described(text, 'The stack trace of a failed job, if its worker has sent one.'),
       causedBy: described(text, 'The id of the dependency whose failure has caused this one.'),
+      nextAttemptAt: described(nonNegativeInteger, 'When the backoff of a job that awaits a retry ends, in milliseconds since 1970.'),
+      errors: described(
+        list(object({ attempt: nonNegativeInteger, failedAt: nonNegativeInteger, reason: text })),
+        'Up to three recent failed attempts of an unfinished job, oldest first.',
+      ),
       applied: described({ type: 'boolean' }, 'After retry-job or run-now: false if the job was not failed or delayed.'),
       finishedAt: described(nonNegativeInteger, 'Milliseconds since 1970.'),
       waitingFor: described(list(text), 'The ids of the unfinished dependencies of a waiting job.'),

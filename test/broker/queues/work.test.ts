@@ -21,7 +21,9 @@ describe('a job', () => {
       ).leased,
     ).toEqual([])
     played.nowMs += 1000
-    expect(played.work('a', 9).leased).toEqual([{ offset: 2, attempt: 2, untilMs: played.nowMs + 30, isSuspect: false, isLast: false }])
+    expect(played.work('a', 9).leased).toEqual([
+      { offset: 2, attempt: 2, untilMs: played.nowMs + 30, isSuspect: false, isLast: false, uncountedAttempts: 1 },
+    ])
   })
 
   it('that is released does not use an attempt', () => {

@@ -53,6 +53,10 @@ function validBlock(chance: Chance): Buffer {
         firstAttempts: each(0, 1, 6),
       },
     ]),
+    errors: pick(chance, [
+      undefined,
+      { offsets, attempts: each(1, 4), timesMs: each(0, 1_700_000_000_000), reasonIndexes: each(0, 1), reasons: ['503', 'timeout'] },
+    ]),
     stacks: pick(chance, [
       [],
       [{ text: 'Error: \0\n    at run', offsets: offsets.filter((_, at) => states[at] === QueueRecordState.DEAD) }],
@@ -129,7 +133,7 @@ export const queueTargets: readonly Target[] = [
       for (const offset of state.available(BLOCK_OFFSETS)) must(state.job(offset)?.state === 'ready', 'an available job is ready')
       state.apply({ ...record, value: null })
       must(state.available(1).length + state.due(Number.MAX_VALUE, 1).length === 0, 'a tombstone removes all jobs of its record')
-      must(state.stackBytes + state.options.causes.bySource.size === 0, 'a tombstone removes the stack traces and failure causes')
+      must(state.stackBytes + state.errorBytes + state.options.causes.bySource.size === 0, 'a tombstone removes all failure details')
     },
   },
   {

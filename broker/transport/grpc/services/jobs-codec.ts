@@ -3,16 +3,23 @@ import type { JobState, JobStatus as JobStatusMessage } from '../../../../protoc
 import type { JobStatus } from '../../../queues/status/job-status.ts'
 import { JOB_STATE_NAMES } from '../../../../protocol/jobs/job-states.ts'
 
-export function encodeJobStatus({ state, result, duplicateOf, waitingFor, ...job }: JobStatus): JobStatusMessage {
+export function encodeJobStatus({ state, result, duplicateOf, waitingFor, errors, ...job }: JobStatus): JobStatusMessage {
   return {
     ...job,
     state: JOB_STATE_NAMES.indexOf(state) as JobState,
     result: result ?? undefined,
     duplicateOf,
     waitingFor: waitingFor && { ids: [...waitingFor] },
+    errors: errors && { errors: [...errors] },
   }
 }
 
 export function decodeJobStatus({ state, result, ...job }: JobStatusMessage): JobStatus {
-  return { ...job, state: JOB_STATE_NAMES[state] ?? 'finished', result: result ?? null, waitingFor: job.waitingFor?.ids }
+  return {
+    ...job,
+    state: JOB_STATE_NAMES[state] ?? 'finished',
+    result: result ?? null,
+    waitingFor: job.waitingFor?.ids,
+    errors: job.errors?.errors,
+  }
 }

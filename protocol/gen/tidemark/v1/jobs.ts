@@ -180,7 +180,29 @@ export interface JobStatus {
     | JobCause
     | undefined;
   /** Used between nodes, to retry the job. */
-  retryInfo?: string | undefined;
+  retryInfo?:
+    | string
+    | undefined;
+  /** DELAYED: when the backoff ends, in milliseconds since 1970. Absent before the first attempt. */
+  nextAttemptMs?:
+    | number
+    | undefined;
+  /** The recent errors of an unfinished job. Absent if none were kept. */
+  errors?: JobErrors | undefined;
+}
+
+/** Up to three errors, oldest first. */
+export interface JobErrors {
+  errors: JobError[];
+}
+
+/** A failed attempt. */
+export interface JobError {
+  attempt: number;
+  /** In milliseconds since 1970. */
+  failedMs: number;
+  /** At most 512 bytes. */
+  reason: string;
 }
 
 /** A direct or indirect dependency that has failed. */
@@ -822,6 +844,8 @@ function createBaseJobStatus(): JobStatus {
     stack: undefined,
     cause: undefined,
     retryInfo: undefined,
+    nextAttemptMs: undefined,
+    errors: undefined,
   };
 }
 
@@ -871,6 +895,12 @@ export const JobStatus: MessageFns<JobStatus> = {
     }
     if (message.retryInfo !== undefined) {
       writer.uint32(122).string(message.retryInfo);
+    }
+    if (message.nextAttemptMs !== undefined) {
+      writer.uint32(128).uint64(message.nextAttemptMs);
+    }
+    if (message.errors !== undefined) {
+      JobErrors.encode(message.errors, writer.uint32(138).fork()).join();
     }
     return writer;
   },
@@ -1006,6 +1036,136 @@ export const JobStatus: MessageFns<JobStatus> = {
             }
 
             message.retryInfo = reader.string();
+            continue;
+          }
+          case 16: {
+            if (tag !== 128) {
+              break;
+            }
+
+            message.nextAttemptMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 17: {
+            if (tag !== 138) {
+              break;
+            }
+
+            message.errors = JobErrors.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseJobErrors(): JobErrors {
+  return { errors: [] };
+}
+
+export const JobErrors: MessageFns<JobErrors> = {
+  encode(message: JobErrors, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.errors) {
+      JobError.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): JobErrors {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseJobErrors();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.errors.push(JobError.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseJobError(): JobError {
+  return { attempt: 0, failedMs: 0, reason: "" };
+}
+
+export const JobError: MessageFns<JobError> = {
+  encode(message: JobError, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.attempt !== 0) {
+      writer.uint32(8).uint32(message.attempt);
+    }
+    if (message.failedMs !== 0) {
+      writer.uint32(16).uint64(message.failedMs);
+    }
+    if (message.reason !== "") {
+      writer.uint32(26).string(message.reason);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): JobError {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseJobError();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.attempt = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.failedMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.reason = reader.string();
             continue;
           }
         }

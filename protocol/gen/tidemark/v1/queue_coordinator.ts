@@ -316,7 +316,11 @@ export interface DecidedLease {
     | boolean
     | undefined;
   /** The time left until the job is overdue. Unset if it has no expiry time or has started before. Earlier versions do not set this field. */
-  startWithinMs?: number | undefined;
+  startWithinMs?:
+    | number
+    | undefined;
+  /** See LeasedJob. */
+  uncountedAttempts?: number | undefined;
 }
 
 /** Which queues to list. */
@@ -2566,7 +2570,15 @@ export const WorkerAnswer: MessageFns<WorkerAnswer> = {
 };
 
 function createBaseDecidedLease(): DecidedLease {
-  return { offset: 0, attempt: 0, leaseMs: 0, isSuspect: false, isLast: undefined, startWithinMs: undefined };
+  return {
+    offset: 0,
+    attempt: 0,
+    leaseMs: 0,
+    isSuspect: false,
+    isLast: undefined,
+    startWithinMs: undefined,
+    uncountedAttempts: undefined,
+  };
 }
 
 export const DecidedLease: MessageFns<DecidedLease> = {
@@ -2588,6 +2600,9 @@ export const DecidedLease: MessageFns<DecidedLease> = {
     }
     if (message.startWithinMs !== undefined) {
       writer.uint32(48).uint64(message.startWithinMs);
+    }
+    if (message.uncountedAttempts !== undefined) {
+      writer.uint32(56).uint32(message.uncountedAttempts);
     }
     return writer;
   },
@@ -2651,6 +2666,14 @@ export const DecidedLease: MessageFns<DecidedLease> = {
             }
 
             message.startWithinMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.uncountedAttempts = reader.uint32();
             continue;
           }
         }

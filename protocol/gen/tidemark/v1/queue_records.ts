@@ -352,11 +352,26 @@ export interface QueueBlockValue {
   /** Omitted if no job has options. */
   options: QueueBlockOptions | undefined;
   stacks: QueueBlockStack[];
+  /** Omitted if no job has errors. Earlier versions ignore it. */
+  errors?: QueueBlockErrors | undefined;
 }
 
 export interface QueueBlockValue_ReasonsEntry {
   key: number;
   value: string;
+}
+
+/** The recent errors of the jobs of a block, as parallel lists. The errors of one job are ordered by attempt. */
+export interface QueueBlockErrors {
+  /** Relative to the start of the block. */
+  offsets: number[];
+  attempts: number[];
+  /** In milliseconds since 1970. */
+  timesMs: number[];
+  /** Indexes into `reasons`. */
+  reasonIndexes: number[];
+  /** The distinct reasons. */
+  reasons: string[];
 }
 
 /** A stack trace that dead jobs of a block share. */
@@ -2143,6 +2158,7 @@ function createBaseQueueBlockValue(): QueueBlockValue {
     latest: undefined,
     options: undefined,
     stacks: [],
+    errors: undefined,
   };
 }
 
@@ -2221,6 +2237,9 @@ export const QueueBlockValue: MessageFns<QueueBlockValue> = {
     }
     for (const v of message.stacks) {
       QueueBlockStack.encode(v!, writer.uint32(250).fork()).join();
+    }
+    if (message.errors !== undefined) {
+      QueueBlockErrors.encode(message.errors, writer.uint32(258).fork()).join();
     }
     return writer;
   },
@@ -2433,6 +2452,14 @@ export const QueueBlockValue: MessageFns<QueueBlockValue> = {
             message.stacks.push(QueueBlockStack.decode(reader, reader.uint32()));
             continue;
           }
+          case 32: {
+            if (tag !== 258) {
+              break;
+            }
+
+            message.errors = QueueBlockErrors.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2488,6 +2515,152 @@ export const QueueBlockValue_ReasonsEntry: MessageFns<QueueBlockValue_ReasonsEnt
             }
 
             message.value = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseQueueBlockErrors(): QueueBlockErrors {
+  return { offsets: [], attempts: [], timesMs: [], reasonIndexes: [], reasons: [] };
+}
+
+export const QueueBlockErrors: MessageFns<QueueBlockErrors> = {
+  encode(message: QueueBlockErrors, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.offsets.length !== 0) {
+      writer.uint32(10).fork();
+      for (const v of message.offsets) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.attempts.length !== 0) {
+      writer.uint32(18).fork();
+      for (const v of message.attempts) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.timesMs.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.timesMs) {
+        writer.uint64(v);
+      }
+      writer.join();
+    }
+    if (message.reasonIndexes.length !== 0) {
+      writer.uint32(34).fork();
+      for (const v of message.reasonIndexes) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    for (const v of message.reasons) {
+      writer.uint32(42).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueBlockErrors {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueBlockErrors();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag === 8) {
+              message.offsets.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 10) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.offsets.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 2: {
+            if (tag === 16) {
+              message.attempts.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 18) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.attempts.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 3: {
+            if (tag === 24) {
+              message.timesMs.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.timesMs.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 4: {
+            if (tag === 32) {
+              message.reasonIndexes.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 34) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.reasonIndexes.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.reasons.push(reader.string());
             continue;
           }
         }

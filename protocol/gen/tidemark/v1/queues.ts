@@ -245,6 +245,11 @@ export interface LeasedJob {
   suspect: boolean;
   /** A node wrote the record, so its dead-letter headers can be trusted. */
   fromNode: boolean;
+  /**
+   * How many earlier deliveries do not count towards `attempts_max`, such as those before a manual retry. Subtract them from `attempt` to
+   * compute a backoff. Earlier versions do not set this field.
+   */
+  uncountedAttempts?: number | undefined;
 }
 
 /** A record as its producer wrote it. */
@@ -1401,7 +1406,15 @@ export const WorkResponse: MessageFns<WorkResponse> = {
 };
 
 function createBaseLeasedJob(): LeasedJob {
-  return { offset: 0, attempt: 0, leaseMs: 0, record: undefined, suspect: false, fromNode: false };
+  return {
+    offset: 0,
+    attempt: 0,
+    leaseMs: 0,
+    record: undefined,
+    suspect: false,
+    fromNode: false,
+    uncountedAttempts: undefined,
+  };
 }
 
 export const LeasedJob: MessageFns<LeasedJob> = {
@@ -1423,6 +1436,9 @@ export const LeasedJob: MessageFns<LeasedJob> = {
     }
     if (message.fromNode !== false) {
       writer.uint32(48).bool(message.fromNode);
+    }
+    if (message.uncountedAttempts !== undefined) {
+      writer.uint32(56).uint32(message.uncountedAttempts);
     }
     return writer;
   },
@@ -1486,6 +1502,14 @@ export const LeasedJob: MessageFns<LeasedJob> = {
             }
 
             message.fromNode = reader.bool();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.uncountedAttempts = reader.uint32();
             continue;
           }
         }
