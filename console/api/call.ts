@@ -127,11 +127,19 @@ export function pathAt(node: number | undefined, path: string): string {
 
 const TOKEN = 'tidemark-token'
 
+let isTokenRejected = false
+
+/** Whether the tab was logged out because a node rejected its token. */
+export function wasTokenRejected(): boolean {
+  return isTokenRejected
+}
+
 export function logIn(token: string): void {
   sessionStorage.setItem(TOKEN, token)
 }
 
-export function logOut(): void {
+export function logOut(isRejected = false): void {
+  isTokenRejected = isRejected
   sessionStorage.removeItem(TOKEN)
 }
 
@@ -172,8 +180,9 @@ export async function httpRequest(path: string, init: RequestInit = {}, expected
   }
   if (response.ok || expected.includes(response.status)) return response
   const error = await errorOf(response)
-  if (response.status === 401) {
-    logOut()
+  // The response to a request from before a login or logout says nothing about the current token.
+  if (response.status === 401 && token === sessionStorage.getItem(TOKEN)) {
+    if (token !== null) logOut(true)
     notifyUnauthenticated()
   }
   throw error
