@@ -50,6 +50,13 @@ export async function statesOf(ids: readonly string[], signal: AbortSignal): Pro
   return new Map(states.filter(([, state]) => state !== 'unspecified'))
 }
 
+/** Whether the job that has caused a failure still has that failure, so that retrying it resumes its dependents. A redrive does not. */
+export async function canResume({ id, offset }: NonNullable<Status['cause']>, signal: AbortSignal): Promise<boolean> {
+  const request = { ...placeOfJob(id), byId: { ids: [id] }, omitsResults: true, omitsCauses: true }
+  const [job] = (await call('Jobs', 'describeJobs', request, { signal })).jobs
+  return stateOf(job) === 'failed' && numberOf((job?.duplicateOf ?? job)?.offset) === numberOf(offset)
+}
+
 export function idOfDelayed(queue: QueueName, { partition, record }: Json<PendingRecord>): string | undefined {
   return partition === undefined ? undefined : idOfJob(queue, { partition: numberOf(partition), headers: headersOf(record) })
 }

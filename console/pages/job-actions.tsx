@@ -18,7 +18,7 @@ const EFFECTS: Readonly<Record<Action, string>> = {
   'Cancel job': 'The job will not be delivered again. If it is running, its worker is told to stop. This cannot be undone.',
 }
 
-export function JobActions({ job, status, onDone }: { readonly job: JobName; readonly status: Status; readonly onDone: () => void }) {
+export function JobActions({ job, status }: { readonly job: JobName; readonly status: Status }) {
   const { canChange } = usePermissions(job)
   // A retry applies to the failure that was shown when the dialog was opened.
   const [open, setOpen] = useState<{ readonly action: Action; readonly failedMs: Status['finishedMs'] }>()
@@ -35,7 +35,6 @@ export function JobActions({ job, status, onDone }: { readonly job: JobName; rea
       action === 'Cancel job'
         ? stateOf((await call('Jobs', 'cancelJob', { ...job, freeDedupe })).job) === 'cancelled'
         : (await call('Jobs', action === 'Retry' ? 'retryJob' : 'runJobNow', { ...job, failedMs })).applied
-    onDone()
     if (!isApplied) throw new Error('The request had no effect, because the state of the job has changed.')
   }
   return (

@@ -4,6 +4,7 @@ import { useLayoutEffect, useState } from 'preact/hooks'
 import { contentsOf } from '../api/decoding.ts'
 import { dependenciesOf, dueMsOf, headerOf, idOfJob, placeOfJob } from '../api/job-ids.ts'
 import {
+  canResume,
   describeJob,
   type JobName,
   type JobRecord,
@@ -68,7 +69,7 @@ function hrefOfJob(id: string, current: QueueName): string {
 }
 
 function Job({ job, letterPosition }: { readonly job: JobName; readonly letterPosition: string }) {
-  const { value: status, error, reload } = useLoaded((signal) => describeJob(job, signal), [], 1000)
+  const { value: status, error } = useLoaded((signal) => describeJob(job, signal), [], 1000)
   const state = stateOf(status)
   const stored = useLoaded(async (signal) => status && recordOfJob(job, status, signal), [status?.offset, state === 'unspecified'], 0)
   const dead = useLoaded((signal) => letterAt(job, letterPosition, signal), [], 0)
@@ -78,19 +79,14 @@ function Job({ job, letterPosition }: { readonly job: JobName; readonly letterPo
   const isOtherJob = record && 'timestampMs' in record && String(record.timestampMs) !== headerOf(letter, 'dead-timestamp')
   if (letter && (isOtherJob || ['unspecified', 'finished', 'expired'].includes(state))) return <DeadJob job={job} letter={letter} />
   if (status === undefined) return <Problem error={error} />
-  if (state === 'unspecified')
-    return (
-      <p class="hint">
-        {status.reason ? `This job does not exist: ${status.reason}.` : 'This partition has no record at this offset yet.'}
-      </p>
-    )
+  if (state === 'unspecified') return <MissingJob status={status} />
   return (
     <section aria-label="Job" class="job">
       <div>
         <Problem error={error ?? stored.error ?? dead.error} />
         <div class="bar">
           <JobState state={state} />
-          <JobActions job={job} status={status} onDone={reload} />
+          <JobActions job={job} status={status} />
         </div>
         <JobFacts job={job} status={status} record={record ?? undefined} />
         {state === 'finished' && <p class="hint">If the job has failed, the Failed tab has its error.</p>}
@@ -98,6 +94,23 @@ function Job({ job, letterPosition }: { readonly job: JobName; readonly letterPo
       </div>
       {record !== undefined && <Stored topic={record ? job.topic : (letter?.topic ?? '')} record={record ?? letter} />}
       <Stack text={status.stack} />
+    </section>
+  )
+}
+
+/** A delayed record leaves no trace when it is cancelled for the whole topic, so only the id describes its job. */
+function MissingJob({ status: { id = '', reason } }: { readonly status: Status }) {
+  const dueMs = dueMsOf(id)
+  if (dueMs === undefined)
+    return <p class="hint">{reason ? `This job does not exist: ${reason}.` : 'This partition has no record at this offset yet.'}</p>
+  return (
+    <section aria-label="Job" class="job">
+      <div>
+        <div class="bar">
+          <JobState state="not scheduled" />
+        </div>
+        <Facts facts={{ Id: id, 'Was due': timeInSeconds(dueMs), Reason: reason }} />
+      </div>
     </section>
   )
 }
@@ -120,7 +133,7 @@ function DeadJob({ job, letter }: { readonly job: JobName; readonly letter: Lett
 }
 
 function JobFacts({ job, status, record }: { readonly job: JobName; readonly status: Status; readonly record: JobRecord | undefined }) {
-  const { attempts, progress, finishedMs, reason, duplicateOf, waitingFor, cause } = status
+  const { attempts, progress, finishedMs, reason, duplicateOf, waitingFor, cause, nextAttemptMs } = status
   const id = status.id ?? (record && idOfJob(job, record)) ?? ''
   const dueMs = dueMsOf(id)
   // Unfinished dependencies come first.
@@ -130,14 +143,11 @@ function JobFacts({ job, status, record }: { readonly job: JobName; readonly sta
     Attempts: String(attempts),
     Progress: progress,
     Due: dueMs && stateOf(status) === 'delayed' && attempts === 0 && timeInSeconds(dueMs),
+    'Next attempt': nextAttemptMs !== undefined && timeInSeconds(nextAttemptMs),
+    'Recent errors': recentErrorsOf(status),
     Finished: numberOf(finishedMs) > 0 && timeInSeconds(finishedMs),
     Reason: reason,
-    'Caused by': cause && (
-      <>
-        <a href={hrefOfJob(cause.id, job)}>{cause.reason || cause.id}</a>
-        <div class="hint">Retry that job to resume this one.</div>
-      </>
-    ),
+    'Caused by': cause && <Cause job={job} cause={cause} />,
     'Duplicate of, or redriven as': duplicateOf && (
       <a href={hrefOf(['queues', job.topic, job.group], { tab: 'job', ...duplicateOf })}>
         partition {duplicateOf.partition}, offset {duplicateOf.offset}
@@ -146,6 +156,36 @@ function JobFacts({ job, status, record }: { readonly job: JobName; readonly sta
     Dependencies: after.length > 0 && <Dependencies key={status.state} job={job} ids={after} />,
   }
   return <Facts facts={facts} />
+}
+
+/** Newest first. Undefined unless the job is being retried. */
+function recentErrorsOf({ errors, nextAttemptMs }: Status): ComponentChildren {
+  if (errors === undefined) return nextAttemptMs !== undefined && <span class="faint">Unknown: the queue has not kept them.</span>
+  return errors.errors.toReversed().map(({ attempt, failedMs, reason }) => (
+    <div key={attempt}>
+      <div class="faint">
+        Attempt {attempt}, {timeInSeconds(failedMs)}
+      </div>
+      {reason}
+    </div>
+  ))
+}
+
+function Cause({ job, cause }: { readonly job: JobName; readonly cause: NonNullable<Status['cause']> }) {
+  const { value: isResumable, error } = useLoaded((signal) => canResume(cause, signal), [cause])
+  return (
+    <>
+      <a href={hrefOfJob(cause.id, job)}>{cause.reason || cause.id}</a>
+      <Problem error={error} />
+      {isResumable !== undefined && (
+        <div class="hint">
+          {isResumable
+            ? 'Retry that job to resume this one.'
+            : 'That job was redriven or its outcome is gone, so it does not resume this one. Retry the failed dependencies below, if there are any, and then this job.'}
+        </div>
+      )}
+    </>
+  )
 }
 
 function Facts({ facts }: { readonly facts: Readonly<Record<string, ComponentChildren>> }) {
