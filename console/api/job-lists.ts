@@ -44,6 +44,8 @@ const PAGE_JOBS = 50
 const PAGE_PARTITIONS = 25
 /** A search returns what it has found after this time. */
 const SEARCH_MS = 2000
+/** A search of the delayed records reads at most this many pages, because every poll repeats it. */
+const DELAYED_PAGES = 10
 
 /** Fills a page equally from the partitions that have more jobs. The cursor has their positions, and they take turns if there are many. */
 function acrossPartitions(order: 1 | -1, list: (part: Part) => Promise<Listed>): JobLister {
@@ -175,7 +177,23 @@ async function rowsAt(part: Part, offsets: readonly number[], statuses: Readonly
   return rows
 }
 
-export const delayedJobs: JobLister = async (queue, cursor, signal) => {
+/** The delayed records of the topic. That of a cancelled job stays there until it is due, because other groups still receive it. */
+export function delayedJobs(wanted: 'pending' | 'cancelled'): JobLister {
+  return async (queue, cursor, signal) => {
+    const deadlineMs = performance.now() + SEARCH_MS
+    const rows: JobRow[] = []
+    let next = cursor
+    for (let pages = 0; pages < DELAYED_PAGES && rows.length === 0 && performance.now() < deadlineMs; pages++) {
+      const page = await delayedPage(queue, next, signal)
+      rows.push(...page.rows.filter(({ state }) => (state === 'cancelled') === (wanted === 'cancelled')))
+      next = page.next
+      if (next === '') break
+    }
+    return { rows, next }
+  }
+}
+
+const delayedPage: JobLister = async (queue, cursor, signal) => {
   const { records, nextCursor } = await call(
     'Schedules',
     'listDelayedRecords',
@@ -192,4 +210,16 @@ export const delayedJobs: JobLister = async (queue, cursor, signal) => {
     return { name, link: id === undefined ? undefined : { id }, state: states.get(id) ?? 'delayed', timeMs: numberOf(dueMs), key, value }
   })
   return { rows, next: nextCursor }
+}
+
+/** Marks a cursor of `cancelledJobs` that continues in the delayed records. */
+const IN_DELAYED = 'delayed:'
+
+/** The cancelled jobs in the topic, followed by those that are not due yet. */
+export const cancelledJobs: JobLister = async (queue, cursor, signal) => {
+  const isInDelayed = cursor.startsWith(IN_DELAYED)
+  const written = isInDelayed ? { rows: [], next: '' } : await searchedJobs('cancelled')(queue, cursor, signal)
+  if (written.next !== '') return written
+  const { rows, next } = await delayedJobs('cancelled')(queue, isInDelayed ? cursor.slice(IN_DELAYED.length) : '', signal)
+  return { rows: [...written.rows, ...rows], next: next && IN_DELAYED + next }
 }

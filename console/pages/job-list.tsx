@@ -1,5 +1,5 @@
 /** The tabs of a queue that list its jobs in one state. */
-import { delayedJobs, type JobLister, type JobRow, searchedJobs, trackedJobs } from '../api/job-lists.ts'
+import { cancelledJobs, delayedJobs, type JobLister, type JobRow, searchedJobs, trackedJobs } from '../api/job-lists.ts'
 import type { QueueName } from '../api/queues.ts'
 import { KEY_COLUMN, VALUE_COLUMN } from '../parts/decoded.tsx'
 import { numberOf, timeInSeconds } from '../parts/format.ts'
@@ -12,20 +12,38 @@ function timeColumn(title: string, value = (row: JobRow) => row.timeMs): Column<
   return { title, value, cell: (row) => (value(row) > 0 ? timeInSeconds(value(row)) : '–') }
 }
 
+function lastErrorOf({ status }: JobRow): string | undefined {
+  return status?.errors?.errors.at(-1)?.reason
+}
+
 const ATTEMPTS: Column<JobRow> = { title: 'Attempts', isNumber: true, value: ({ status }) => status?.attempts || undefined }
 const WORKER: Column<JobRow> = { title: 'Worker', value: ({ worker }) => worker, cell: ({ worker }) => <code class="cut">{worker}</code> }
+const NEXT_ATTEMPT = timeColumn('Next attempt', ({ status }) => numberOf(status?.nextAttemptMs))
+const LAST_ERROR: Column<JobRow> = {
+  title: 'Last error',
+  value: lastErrorOf,
+  cell: (row) => (
+    <span class="cut" title={lastErrorOf(row)}>
+      {lastErrorOf(row) ?? 'unknown'}
+    </span>
+  ),
+}
 const UNFINISHED = [ATTEMPTS, timeColumn('Added')]
-const FINISHED = [...UNFINISHED, timeColumn('Finished', ({ status }) => numberOf(status?.finishedMs))]
+const FINISHED_AT = timeColumn('Finished', ({ status }) => numberOf(status?.finishedMs))
+const FINISHED = [...UNFINISHED, FINISHED_AT]
 
 const LISTS = new Map<string, readonly [label: string, list: JobLister, columns: readonly Column<JobRow>[], hint?: string]>([
   ['jobs', ['Next jobs', trackedJobs('any'), UNFINISHED, 'If many jobs wait for one key, only Waiting lists all of them.']],
   ['waiting', ['Waiting jobs', searchedJobs('waiting'), UNFINISHED]],
   ['blocked', ['Blocked jobs', trackedJobs('blocked'), UNFINISHED, 'Jobs that the queue has read, and whose dependencies are unfinished.']],
-  ['delayed', ['Delayed jobs', delayedJobs, [timeColumn('Due')]]],
+  ['delayed', ['Delayed jobs', delayedJobs('pending'), [timeColumn('Due')], 'The count includes cancelled jobs until they are due.']],
   ['running', ['Jobs in flight', trackedJobs('leased'), [...UNFINISHED, WORKER]]],
-  ['retrying', ['Jobs waiting for a retry', trackedJobs('delayed'), UNFINISHED]],
+  ['retrying', ['Jobs waiting for a retry', trackedJobs('delayed'), [ATTEMPTS, NEXT_ATTEMPT, LAST_ERROR]]],
   ['completed', ['Completed jobs', searchedJobs('completed'), FINISHED, 'Jobs without an id or a result are only in All finished.']],
-  ['cancelled', ['Cancelled jobs', searchedJobs('cancelled'), FINISHED, 'A delayed job stays in Delayed until it is due.']],
+  [
+    'cancelled',
+    ['Cancelled jobs', cancelledJobs, [ATTEMPTS, timeColumn('Added or due'), FINISHED_AT], 'Delayed jobs that are not due yet come last.'],
+  ],
   ['finished', ['Finished jobs', searchedJobs('finished'), FINISHED, 'Jobs that the queue has read, and that are still in the topic.']],
 ])
 

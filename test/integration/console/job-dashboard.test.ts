@@ -117,7 +117,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await openJob(page, 'never')
     await confirm(page, 'Cancel job')
     await page.goBack()
-    await page.getByRole('row', { name: /cancelled .*never/ }).waitFor()
+    await expect.poll(() => page.locator('td.wide code').allTextContents()).toEqual(['early'])
     await openJob(page, 'early')
     expect(await textOn(page, 'Value')).toBe('early')
     await confirm(page, 'Run now')
