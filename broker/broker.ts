@@ -24,6 +24,7 @@ import type { RemoteArchive } from './archive/operations/describe.ts'
 import type { RemotePoints } from './archive/points/steps.ts'
 import type { OpenStore } from './archive/store/object-store.ts'
 import type { Backlogs } from './backlogs/backlogs.ts'
+import type { RemoteLogSizes } from './previews/settings-effects.ts'
 import type { RemoteBacklogs } from './backlogs/operations/describe-backlog.ts'
 import type { ConfigSourceEntry } from './config/config.ts'
 import type { NodeConfig } from './config/node-config.ts'
@@ -106,6 +107,7 @@ export type RemoteBroker = RemoteNode &
   RemoteMirrors &
   RemoteExchanges &
   RemoteBacklogs &
+  RemoteLogSizes &
   RemoteArchive &
   RemotePoints &
   RemoteSeals &

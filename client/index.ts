@@ -121,6 +121,7 @@ export type {
   RouteProgress,
   UpdateRouteOptions,
 } from './admin/route-admin.ts'
+export type { PreviewAdmin, PreviewedChange } from './admin/preview-admin.ts'
 export type { AmqpAdmin } from './admin/amqp-admin.ts'
 export type {
   AmqpBindingSpec,

@@ -62,7 +62,7 @@ async function queueProgress(broker: ProgressDeps, topicId: string): Promise<Top
   return groups
 }
 
-async function committedProgress(broker: ProgressDeps, group: string, topicId: string): Promise<Map<number, Progress>> {
+export async function committedProgress(broker: ProgressDeps, group: string, topicId: string): Promise<Map<number, Progress>> {
   if (!broker.view.image.topics.has(CONSUMER_OFFSETS_TOPIC)) return new Map()
   await broker.lazyGroups.load()
   const coordinator = { topic: CONSUMER_OFFSETS_TOPIC, partition: broker.groups.topic.partitionOf(group)?.number ?? 0 }

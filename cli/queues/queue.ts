@@ -8,6 +8,7 @@ import { type DecodeFlags, recordDecoderOf, withDecodeOptions } from '../schemas
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { roughly } from '../groups/group.ts'
 import { note, printRows, type Row, write } from '../terminal/output.ts'
+import { confirmPreviewed, isPrompted } from '../terminal/previewed.ts'
 import { confirm } from '../terminal/prompt.ts'
 import { describeExisting, describeOrNote, noQueueMessage } from './missing-queue.ts'
 import { addQueueAdd } from './queue-add.ts'
@@ -206,16 +207,22 @@ async function purge(
   options: GlobalOptions & { readonly complete?: boolean; readonly freeDedupe?: boolean },
 ): Promise<void> {
   const jobs = `jobs of group ${group} on topic ${topic}`
-  await confirm(
-    options.complete
-      ? `Discard all waiting and leased ${jobs}, and cancel its delayed records unless the topic has other groups (consumers without a group are not detected, and will not receive them)`
-      : `Discard all waiting ${jobs}`,
-    options,
-  )
+  const isPreviewed = isPrompted(options) && options.complete !== true
+  if (!isPreviewed)
+    await confirm(
+      options.complete
+        ? `Discard all waiting and leased ${jobs}, and cancel its delayed records unless the topic has other groups (consumers without a group are not detected, and will not receive them)`
+        : `Discard all waiting ${jobs}`,
+      options,
+    )
   await withClient(options, async ({ admin }) => {
     // Report a mistyped name instead of creating a queue for it.
     await describeExisting(admin, { topic, group })
     const { freeDedupe = false } = options
+    if (isPreviewed) {
+      const change = await admin.previews.purgeQueue({ topic, group }, { freeDedupe })
+      return note(`${plural(await confirmPreviewed(`Purge the ${jobs}`, change, options), 'job')} purged`)
+    }
     if (options.complete !== true) return note(`${plural(await admin.queues.purge({ topic, group }, { freeDedupe }), 'job')} purged`)
     const { purged, delayedCancelled, delayedKept } = await admin.queues.purgeCompletely({ topic, group }, { freeDedupe })
     note(`${plural(purged, 'job')} purged, ${plural(delayedCancelled, 'delayed record')} cancelled`)

@@ -1,13 +1,14 @@
 /** `tidemark topic`: creates, describes, alters and deletes topics. */
 import type { Command } from 'commander'
 import { growthWarnings } from '../../client/admin/growth-warnings.ts'
-import { affectsRetention, needsArchive, retentionWarnings } from '../../client/admin/retention-warnings.ts'
+import { affectsRetention, needsArchive, retentionWarnings } from '../../protocol/settings/retention-warnings.ts'
 import type { Admin, ConfigEntry, CreateTopicOptions } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { NEW_TOPIC_PARTITIONER } from '../../protocol/settings/topic-config.ts'
 import { collect, pairOf, wholeNumber } from '../terminal/arguments.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { note, printOne, printRows, type Row } from '../terminal/output.ts'
+import { confirmPreviewed, isPrompted } from '../terminal/previewed.ts'
 import { confirm } from '../terminal/prompt.ts'
 
 interface AlterFlags {
@@ -58,7 +59,7 @@ export function addTopic(program: Command): void {
 
   topic
     .command('alter <name>')
-    .description('change the settings of a topic')
+    .description('change the settings of a topic; on a terminal, asks before a change that deletes records')
     .option('-c, --config <key=value>', 'a setting to change; may be repeated', collect)
     .option('--reset <key>', 'a setting to reset to its default; may be repeated', collect)
     .action((name: string, flags: AlterFlags, command: Command) => alter(name, flags, command.optsWithGlobals()))
@@ -166,14 +167,17 @@ function alter(name: string, { config = [], reset = [] }: AlterFlags, options: G
   if (config.length + reset.length === 0) throw new TidemarkError('USAGE', 'nothing to change: pass --config or --reset')
   return withClient(options, async ({ admin }) => {
     const set = Object.fromEntries(config.map(pairOf))
-    await admin.alterConfigs(name, { set, reset })
+    if (!isPrompted(options)) await admin.alterConfigs(name, { set, reset })
+    else await confirmPreviewed(`Change the settings of ${name}`, await admin.previews.alterConfigs(name, { set, reset }), options)
     const entries = await admin.describeConfigs(name)
     const own = entries.filter(({ key, source }) => source === 'topic' && key !== 'partitioner')
     await printRows(
       own.map(({ key, value, defaultValue }) => ({ key, value, default: defaultValue })),
       options.output,
     )
-    if ([...Object.keys(set), ...reset].some(affectsRetention)) await warnAboutRetention(admin, textsOf(own), entries)
+    // A preview includes the warnings.
+    if (!isPrompted(options) && [...Object.keys(set), ...reset].some(affectsRetention))
+      await warnAboutRetention(admin, textsOf(own), entries)
   })
 }
 
@@ -208,10 +212,11 @@ async function routeWarnings(admin: Admin, name: string): Promise<string[]> {
 }
 
 async function remove(names: readonly string[], options: GlobalOptions): Promise<void> {
-  await confirm(`Delete ${names.join(', ')} with all records`, options)
+  if (!isPrompted(options)) await confirm(`Delete ${names.join(', ')} with all records`, options)
   await withClient(options, async ({ admin }) => {
     for (const name of names) {
-      await admin.deleteTopic(name)
+      if (isPrompted(options)) await confirmPreviewed(`Delete ${name}`, await admin.previews.deleteTopic(name), options)
+      else await admin.deleteTopic(name)
       note(`${name} deleted`)
     }
   })

@@ -22,6 +22,7 @@ import { QueueAdmin } from '../queue/queue-admin.ts'
 import { deleteRecords, describeLogs } from '../leader-calls.ts'
 import { type WithGaps, withGaps } from './offset-gaps.ts'
 import { PushAdmin } from './webhook-admin.ts'
+import { PreviewAdmin } from './preview-admin.ts'
 import { QuotaAdmin } from './quota-admin.ts'
 import { untilAborted } from '../../protocol/retry.ts'
 import { RuleAdmin } from './acl-admin.ts'
@@ -204,6 +205,8 @@ export class Admin {
   readonly routes: RouteAdmin
   /** Manages the exchanges, queues and bindings of AMQP clients. */
   readonly amqp: AmqpAdmin
+  /** Previews destructive changes, and confirms them. */
+  readonly previews: PreviewAdmin
   /** Manages mirrors, which copy topics from another cluster and keep their offsets. */
   readonly mirrors: MirrorAdmin
   /** Inspects the archive in the object store, and restores topics and clusters from it. */
@@ -224,6 +227,7 @@ export class Admin {
     this.push = new PushAdmin(client)
     this.routes = new RouteAdmin(client)
     this.amqp = new AmqpAdmin(client)
+    this.previews = new PreviewAdmin(client)
     this.mirrors = new MirrorAdmin(client)
     this.archive = new ArchiveAdmin(client)
     this.transactions = new TransactionAdmin(client)

@@ -9,6 +9,7 @@ import type { GroupsService } from './tidemark/v1/groups.ts'
 import type { JobsService } from './tidemark/v1/jobs.ts'
 import type { LogService } from './tidemark/v1/log.ts'
 import type { MirrorsService } from './tidemark/v1/mirrors.ts'
+import type { PreviewsService } from './tidemark/v1/previews.ts'
 import type { PushService } from './tidemark/v1/push.ts'
 import type { QueuesService } from './tidemark/v1/queues.ts'
 import type { QuotasService } from './tidemark/v1/quotas.ts'
@@ -68,6 +69,11 @@ export const CLIENT_SERVICES = {
     calls: ['createMirror', 'updateMirror', 'listMirrors', 'verifyMirror', 'pauseMirror', 'resumeMirror', 'promoteMirror', 'deleteMirror'],
     streams: [],
     load: async (): Promise<typeof MirrorsService> => (await import('./tidemark/v1/mirrors.ts')).MirrorsService,
+  },
+  Previews: {
+    calls: ['deleteTopic', 'alterTopic', 'purgeQueue'],
+    streams: [],
+    load: async (): Promise<typeof PreviewsService> => (await import('./tidemark/v1/previews.ts')).PreviewsService,
   },
   Push: {
     calls: ['createSubscription', 'validateSubscription', 'updateSubscription', 'listSubscriptions', 'pauseSubscription', 'resumeSubscription', 'testSubscription', 'deleteSubscription'],

@@ -71,6 +71,7 @@ export const BROKER_LAYERS: readonly string[] = [
   'mirrors',
   'exchanges',
   'archive',
+  'previews',
   'monitoring',
   'broker.ts',
   'transport',

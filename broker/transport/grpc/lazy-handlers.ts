@@ -29,6 +29,7 @@ const UNARY_HANDLERS: Readonly<Record<LazyServiceName, Loader<LoadedService['imp
   Jobs: async (broker) => (await loadWith(broker.lazyQueues, import('./services/jobs-service.ts'))).createJobsService(broker),
   MirrorNodes: async (broker) => (await import('./services/mirror-services.ts')).createMirrorNodesService(broker),
   Mirrors: async (broker) => (await import('./services/mirror-services.ts')).createMirrorsService(broker),
+  Previews: async (broker) => (await loadWith(broker.lazyQueues, import('./services/previews-service.ts'))).createPreviewsService(broker),
   Push: async (broker) => (await loadWith(broker.lazyQueues, import('./services/webhook-service.ts'))).createWebhookService(broker),
   QueueCoordinator: async (broker) =>
     (await loadWith(broker.lazyQueues, import('./services/queue-coordinator-service.ts'))).createQueueCoordinatorService(broker),

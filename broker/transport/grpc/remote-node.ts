@@ -58,6 +58,7 @@ export function remoteNode(
     syncMirrorGroups: (request) => call('MirrorNodes', 'syncMirrorGroups', request),
     compareMirrorPage: (request) => call('MirrorNodes', 'compareMirrorPage', request),
     describeBacklog: async (topic) => (await call('Backlogs', 'describeBacklog', { topic })).partitions,
+    describeLogs: async (topic) => (await call('Log', 'describeLogs', { topics: [topic] })).partitions,
     awaitMetadata: (request) => call('ExchangeNodes', 'awaitMetadata', request),
     callQueueHome: (request) => call('ExchangeNodes', 'callQueueHome', request),
     countTemporaryQueues: (request) => call('ExchangeNodes', 'countTemporaryQueues', request),

@@ -14,7 +14,7 @@ import {
 } from '../../../protocol/settings/topic-config.ts'
 import { inRequests } from '../../transport/transport.ts'
 import { recordDeletions } from '../record-deletions.ts'
-import { affectsRetention, retentionWarnings } from '../retention-warnings.ts'
+import { affectsRetention, retentionWarnings } from '../../../protocol/settings/retention-warnings.ts'
 import { BATCH_SIZE, difference, type Planner } from './planner.ts'
 import type { DesiredTopic } from './topic-specs.ts'
 import { currentSettings, isDerived, type Setting } from './topic-state.ts'

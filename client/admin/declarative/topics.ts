@@ -7,7 +7,7 @@ import { isCompacted, parseTopicConfig } from '../../../protocol/settings/topic-
 import { readCurrentTopic } from '../changes.ts'
 import { growthWarnings, type RouteEnds } from '../growth-warnings.ts'
 import { RouteAdmin } from '../route-admin.ts'
-import { affectsRetention, needsArchive, retentionWarnings } from '../retention-warnings.ts'
+import { affectsRetention, needsArchive, retentionWarnings } from '../../../protocol/settings/retention-warnings.ts'
 import { alterTopicConfigs, createTopic, growTopic } from '../topic-changes.ts'
 import { inRequests } from '../../transport/transport.ts'
 import { withQueueSettings } from './amqp.ts'

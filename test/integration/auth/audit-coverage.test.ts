@@ -50,6 +50,9 @@ const CLUSTER_CALLS = ['Cluster/Reassign', 'Cluster/ElectLeaders', 'ElectLeaders
 /** These calls need an archive. `test/integration/archive/status.test.ts` checks their audit records. */
 const RESTORE_CALLS = ['Archive/CreateRestorePoint', 'Archive/RestoreTopic', 'Archive/RestoreCluster']
 
+/** These calls need the version of a preview. `test/integration/previews.test.ts` checks their audit records. */
+const PREVIEWED_CALLS = ['Previews/DeleteTopic', 'Previews/AlterTopic', 'Previews/PurgeQueue']
+
 /** These calls need a second cluster. `test/integration/mirrors/security.test.ts` checks their audit records. */
 const MIRROR_CALLS = ['Create', 'Update', 'Pause', 'Resume', 'Promote', 'Delete'].map((verb) => `Mirrors/${verb}Mirror`)
 
@@ -192,7 +195,9 @@ it('every gRPC call, HTTP route and Kafka request is read-only, part of the data
     ...ROUTES.map(({ method, path }) => `${method} ${path}`),
     ...APIS.map(({ name }) => name),
   ]
-  expect([...READ_ONLY, ...DATA_PLANE, ...CLUSTER_CALLS, ...RESTORE_CALLS, ...MIRROR_CALLS, ...tested].sort()).toEqual(calls.sort())
+  expect([...READ_ONLY, ...DATA_PLANE, ...CLUSTER_CALLS, ...RESTORE_CALLS, ...MIRROR_CALLS, ...PREVIEWED_CALLS, ...tested].sort()).toEqual(
+    calls.sort(),
+  )
 })
 
 async function callGrpc(cluster: Deployment, node: TestNode, call: string, request: object): Promise<{ ok: boolean; text: string }> {

@@ -19,6 +19,7 @@ import * as letters from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import * as groups from '../../../protocol/gen/tidemark/v1/groups.ts'
 import * as jobs from '../../../protocol/gen/tidemark/v1/jobs.ts'
 import * as log from '../../../protocol/gen/tidemark/v1/log.ts'
+import * as previews from '../../../protocol/gen/tidemark/v1/previews.ts'
 import * as push from '../../../protocol/gen/tidemark/v1/push.ts'
 import * as quotas from '../../../protocol/gen/tidemark/v1/quotas.ts'
 import * as queues from '../../../protocol/gen/tidemark/v1/queues.ts'
@@ -69,6 +70,7 @@ const SERVICES: Readonly<Record<string, object>> = {
   Log: log.LogService,
   Schedules: schedules.SchedulesService,
   Schemas: schemas.SchemasService,
+  Previews: previews.PreviewsService,
   Push: push.PushService,
   Mirrors: mirrors.MirrorsService,
   Routes: routes.RoutesService,
@@ -150,6 +152,9 @@ const CALL_CASES: Readonly<Record<string, CallCase>> = {
   'Jobs/RetryJob': { request: (topic, group) => ({ topic, group }) },
   'Jobs/RunJobNow': { request: (topic, group) => ({ topic, group }) },
   'Jobs/CancelJob': { request: (topic, group) => ({ topic, group }) },
+  'Previews/DeleteTopic': { request: (topic) => ({ topic }) },
+  'Previews/AlterTopic': { request: (topic) => ({ topic, set: { 'retention.ms': '1d' } }) },
+  'Previews/PurgeQueue': { request: (topic, group) => ({ topic, group }) },
   'Queues/PurgeQueues': { request: (topic, group) => ({ topic, group }) },
   'DeadLetters/ListDeadLetters': { request: (topic, group) => ({ topic, group }) },
   'DeadLetters/RedriveDeadLetters': { request: (topic, group) => ({ topic, group }) },

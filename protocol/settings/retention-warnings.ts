@@ -1,6 +1,6 @@
 /** Finds retention settings that are valid but probably a mistake: they delete every record at once, or they have no effect. */
-import { HOLD_KEY, isCompacted, isRetentionLimited, parseTopicConfig, type TopicConfig } from '../../protocol/settings/topic-config.ts'
-import { formatDuration } from '../../protocol/units.ts'
+import { HOLD_KEY, isCompacted, isRetentionLimited, parseTopicConfig, type TopicConfig } from './topic-config.ts'
+import { formatDuration } from '../units.ts'
 
 type Texts = Readonly<Record<string, string>>
 

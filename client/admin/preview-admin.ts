@@ -1,0 +1,74 @@
+/** Destructive changes in two steps: the server previews the effect, and the confirmation does no more than that. */
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { ChangePreview } from '../../protocol/gen/tidemark/v1/previews.ts'
+import type { ClusterClient } from '../cluster-client.ts'
+import { checkCall, checkKnown } from '../known-options.ts'
+import { nameOf, type TopicName } from '../topic.ts'
+import type { AdminCall } from './admin-call.ts'
+import { change } from './changes.ts'
+
+/** A change that has not been made yet. */
+export interface PreviewedChange<Result = void> {
+  /** Sentences for a person. They name only what the caller may describe, and say what could not be determined. */
+  readonly effects: readonly string[]
+  /** Whether the change can discard records or jobs. */
+  readonly destructive: boolean
+  /** Makes the change. Throws `INVALID_UPDATE_VERSION` if the preview is outdated. */
+  confirm(options?: AdminCall): Promise<Result>
+}
+
+/** Previews destructive changes. */
+export class PreviewAdmin {
+  readonly #client: ClusterClient
+
+  /** @internal */
+  constructor(client: ClusterClient) {
+    this.#client = client
+  }
+
+  /** Previews the deletion of a topic: its records, and the queues, groups, delayed records, routes, schedules and webhooks that use it. */
+  async deleteTopic(name: TopicName, options: AdminCall = {}): Promise<PreviewedChange> {
+    checkCall(options, 'previews.deleteTopic')
+    const topic = nameOf(name)
+    return previewed(await this.#client.call('deleteTopic', { topic }, options), async (confirm, { signal }) => {
+      const { warning } = await change(this.#client, 'deleteTopic', { topic, confirm }, { signal })
+      this.#client.invalidateLeaders(topic)
+      if (warning !== undefined) this.#client.warnings.warn('TIDEMARK_NOT_ARCHIVED', `topic ${topic}`, warning)
+    })
+  }
+
+  /** Previews a change of topic settings: the records that it deletes, and how many of them are unread. Throws `INVALID_CONFIG`. */
+  async alterConfigs(
+    name: TopicName,
+    settings: { readonly set?: Readonly<Record<string, string>>; readonly reset?: readonly string[] },
+    options: AdminCall = {},
+  ): Promise<PreviewedChange> {
+    checkCall(options, 'previews.alterConfigs')
+    checkKnown(settings, { set: true, reset: true }, 'a change of settings')
+    const request = { topic: nameOf(name), set: { ...settings.set }, reset: [...(settings.reset ?? [])] }
+    return previewed(await this.#client.call('alterTopic', request, options), async (confirm, { signal }) => {
+      await change(this.#client, 'alterTopic', { ...request, confirm }, { signal })
+      this.#client.invalidateLeaders(request.topic)
+    })
+  }
+
+  /** Previews the purge of a queue. The confirmation keeps newer jobs, and returns the number of discarded ones. */
+  async purgeQueue(
+    queue: { readonly topic: TopicName; readonly group: string },
+    options: AdminCall & { readonly freeDedupe?: boolean } = {},
+  ): Promise<PreviewedChange<number>> {
+    checkKnown(options, { freeDedupe: true, signal: true }, 'previews.purgeQueue')
+    const request = { topic: nameOf(queue.topic), group: queue.group, freeDedupe: options.freeDedupe ?? false }
+    return previewed(await this.#client.call('purgeQueue', request, { signal: options.signal }), async (confirm, { signal }) => {
+      return (await change(this.#client, 'purgeQueue', { ...request, confirm }, { signal })).purged
+    })
+  }
+}
+
+function previewed<Result>(
+  { preview }: { readonly preview: ChangePreview | undefined },
+  apply: (version: string, options: AdminCall) => Promise<Result>,
+): PreviewedChange<Result> {
+  if (preview === undefined) throw new TidemarkError('INTERNAL', 'the response contains no preview')
+  return { effects: preview.effects, destructive: preview.destructive, confirm: (options = {}) => apply(preview.version, options) }
+}
