@@ -44,7 +44,7 @@ export interface ClusterState {
   readonly schedules: readonly Json<Schedule>[]
   /** Undefined if the cluster has no archive, or its status has not loaded yet. */
   readonly archive?: ArchiveStatus | undefined
-  /** The number of dead letters written in the last hour, by dead-letter topic. */
+  /** The number of unresolved dead letters of the last hour, by dead-letter topic. */
   readonly deadLetters: ReadonlyMap<string, number>
 }
 
@@ -207,9 +207,10 @@ function deadLetterFindings({ nowMs, queues, groups, deadLetters }: ClusterState
   const counted = new Set<Queue | undefined>()
   const fromTopics = [...deadLetters]
     .sort(([one, a], [other, b]) => b - a || one.localeCompare(other))
-    .map(([topic, letters]) => {
+    .flatMap(([topic, letters]) => {
       const [queue, group] = [findQueue(topic), findGroup(topic)]
       counted.add(queue)
+      if (letters === 0) return []
       const name = group === undefined ? `Topic ${topic}` : `Group ${group.group} (${group.topic})`
       const subject = queue === undefined ? { name, href: hrefOf(['topics', topic]) } : lettersOf(queue)
       return finding(subject, `${count(letters)} in the last hour`)
