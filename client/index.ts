@@ -162,7 +162,7 @@ export type {
   SkippedDeadLetter,
 } from './queue/dead-letter-admin.ts'
 export type { Addable, AddOptions, JobTarget } from './queue/add-types.ts'
-export type { CancelJobOptions, JobId, JobStatus, ResultOptions } from './queue/job-client.ts'
+export type { CancelJobOptions, FailedAttempt, JobId, JobStatus, ResultOptions } from './queue/job-client.ts'
 export type { Queue } from './queue/queue.ts'
 export type { PeekedJob, QueueAdmin, QueueDescription, QueueResetOptions, QueueResetTarget } from './queue/queue-admin.ts'
 export { RateLimited } from './queue/rate-limited.ts'

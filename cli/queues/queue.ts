@@ -2,6 +2,7 @@
 import type { Command } from 'commander'
 import type { Admin, PartitionBacklog, QueueDescription } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { isoOf } from '../../protocol/times.ts'
 import { plural, wholeNumber } from '../terminal/arguments.ts'
 import { parseConsumeFormat } from '../records/consume-format.ts'
 import { type DecodeFlags, recordDecoderOf, withDecodeOptions } from '../schemas/schema-options.ts'
@@ -181,10 +182,14 @@ function peek(topic: string, flags: PeekFlags, options: GlobalOptions): Promise<
       for (const job of jobs) await write(render(job, await decoder?.select(job)))
       return
     }
+    const hasRetries = jobs.some(({ nextAttemptAt, errors }) => (nextAttemptAt ?? errors) !== undefined)
     const rows = await Array.fromAsync(jobs, async (job) => {
       const { offset, state, attempts, worker, key, value } = job
       const decoded = await decoder?.fieldsOf(job, options.output)
-      return { offset, state, attempts, worker: worker || undefined, key: key?.toString(), value: value?.toString(), ...decoded }
+      const { nextAttemptAt, errors } = job
+      const columns = { 'next attempt': nextAttemptAt && isoOf(nextAttemptAt), 'last error': errors?.at(-1)?.reason }
+      const retry = options.output === 'table' ? hasRetries && columns : { nextAttemptAt, errors }
+      return { offset, state, attempts, worker: worker || undefined, key: key?.toString(), value: value?.toString(), ...decoded, ...retry }
     })
     await printRows(rows, options.output)
   })

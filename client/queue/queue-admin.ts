@@ -3,6 +3,7 @@ import { emptyMessage } from '../../protocol/grpc/empty-message.ts'
 import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/filter.ts'
+import { DescribeJobsRequest } from '../../protocol/gen/tidemark/v1/jobs.ts'
 import { type PeekedJob as WirePeeked, type ResetQueueRequest, WorkRequest } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { explainRefusedPolicy } from '../../protocol/jobs/queue-policy-wire.ts'
 import { fromRecordMessage } from '../../protocol/records/record-message.ts'
@@ -15,7 +16,7 @@ import { checkCall, checkKnown, type KnownOptions } from '../known-options.ts'
 import { callLeader, partitionError } from '../leader-calls.ts'
 import type { Message } from '../types.ts'
 import { DeadLetterAdmin } from './dead-letter-admin.ts'
-import { checkFreed } from './job-client.ts'
+import { checkFreed, type JobStatus, retryFieldsOf } from './job-client.ts'
 import { checkQueueName } from './settings.ts'
 import type { QueueName } from './types.ts'
 import { withJson } from '../json-form.ts'
@@ -83,7 +84,7 @@ export interface QueueDescription {
 }
 
 /** An unfinished job, as `peek` shows it. */
-export interface PeekedJob extends Message<Buffer, Buffer> {
+export interface PeekedJob extends Message<Buffer, Buffer>, Pick<JobStatus, 'nextAttemptAt' | 'errors'> {
   /** How many times the job has been delivered. */
   readonly attempts: number
   readonly state: 'ready' | 'delayed' | 'leased' | 'dead'
@@ -148,7 +149,11 @@ export class QueueAdmin {
       if (response.error !== undefined) throw partitionError(response.error)
       return response
     })
-    return jobs.map((job) => peekedOf(topic, partition, job))
+    const offsets = jobs.filter(({ attempts, state }) => attempts > (state === 'leased' ? 1 : 0)).map(({ offset }) => offset)
+    const request = { ...emptyMessage(DescribeJobsRequest), group, topic, partition, offsets, omitsResults: true, omitsCauses: true }
+    const statuses = offsets.length === 0 ? [] : (await this.#client.call('describeJobs', request, { signal })).jobs
+    const retries = new Map(statuses.map((status) => [status.offset, retryFieldsOf(status)]))
+    return jobs.map((job) => Object.assign(peekedOf(topic, partition, job), retries.get(job.offset)))
   }
 
   /** Ends the backoff of all delayed jobs, and a pause after `RateLimited`. Use it after fixing the cause of their failure. */

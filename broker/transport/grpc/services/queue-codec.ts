@@ -88,8 +88,9 @@ export function decodeWorkResponse(
   const settlementsOf = (listed: readonly LostJob[]): Settlement[] =>
     settlements.filter(({ offset, attempt }) => listed.some((one) => one.offset === offset && one.attempt === attempt))
   return {
-    jobs: jobs.map(({ offset, attempt, leaseMs, record, suspect, fromNode }) => ({
+    jobs: jobs.map(({ offset, attempt, leaseMs, record, suspect, fromNode, uncountedAttempts }) => ({
       attempt,
+      uncountedAttempts,
       leaseMs,
       isSuspect: suspect,
       record: { offset, ...fromRecordMessage(record), isFromNode: fromNode },
@@ -110,9 +111,10 @@ export function encodeWorkResponse(correlationId: number, result: JobResponse | 
   return {
     correlationId,
     error: undefined,
-    jobs: jobs.map(({ attempt, leaseMs, record, isSuspect }) => ({
+    jobs: jobs.map(({ attempt, leaseMs, record, isSuspect, uncountedAttempts }) => ({
       offset: record.offset,
       attempt,
+      uncountedAttempts,
       leaseMs,
       suspect: isSuspect,
       fromNode: record.isFromNode === true,
