@@ -10,6 +10,7 @@ import type { GroupsServer } from '../../protocol/gen/tidemark/v1/groups.ts'
 import type { JobsServer } from '../../protocol/gen/tidemark/v1/jobs.ts'
 import type { LogServer } from '../../protocol/gen/tidemark/v1/log.ts'
 import type { MirrorsServer } from '../../protocol/gen/tidemark/v1/mirrors.ts'
+import type { PreviewsServer } from '../../protocol/gen/tidemark/v1/previews.ts'
 import type { PushServer } from '../../protocol/gen/tidemark/v1/push.ts'
 import type { QueuesServer } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { QuotasServer } from '../../protocol/gen/tidemark/v1/quotas.ts'
@@ -29,6 +30,7 @@ interface Services {
   readonly Jobs: JobsServer
   readonly Log: LogServer
   readonly Mirrors: MirrorsServer
+  readonly Previews: PreviewsServer
   readonly Push: PushServer
   readonly Queues: QueuesServer
   readonly Quotas: QuotasServer

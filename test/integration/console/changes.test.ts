@@ -36,7 +36,6 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
       .getByRole('button')
       .click()
     await dialog.getByRole('textbox').fill('nonsense')
-    await dialog.getByRole('button', { name: 'Change' }).click()
     await dialog.getByRole('alert').getByText('retention.ms').waitFor()
     await dialog.getByRole('textbox').fill('2d')
     await dialog.getByRole('button', { name: 'Change' }).click()
