@@ -8,13 +8,20 @@ import { isDenied, withTimeout } from './failures.ts'
 import { reportGap, reportTruncation } from './gaps.ts'
 import { shared } from './shared.ts'
 
-export type Node = Json<NodeDescription>
 export type PartitionLog = Json<PartitionLogDescription>
 export type DiskUsage = Json<DiskUsageMessage>
 export type Group = Json<GroupDescription>
 
+export interface Node extends Json<NodeDescription> {
+  /** Only an active controller records that a node is down, so without one `alive` is merely the last known state. */
+  readonly isStateUnknown?: boolean
+}
+
 export function nodesOf(): Promise<readonly Node[]> {
-  return shared('nodes', async () => (await call('Cluster', 'describeCluster', {})).nodes)
+  return shared('nodes', async () => {
+    const { nodes, controllerId } = await call('Cluster', 'describeCluster', {})
+    return nodes.map((node) => ({ ...node, isStateUnknown: numberOf(controllerId) < 0 }))
+  })
 }
 
 /** Timeout per node, so that a stalled node does not hold back the responses of the others. */

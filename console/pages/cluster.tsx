@@ -53,7 +53,7 @@ function Nodes() {
       <NodeTable nodes={nodes.value} actions={canDrain ? actions : undefined} />
       <h2>Controllers</h2>
       <Problem error={quorum.error} />
-      {quorum.value !== undefined && (
+      {quorum.value !== undefined && quorum.error === undefined && (
         <Table
           label="Controllers"
           columns={controllerColumns(numberOf(quorum.value.leaderId))}
@@ -62,7 +62,7 @@ function Nodes() {
           empty="No controllers."
         />
       )}
-      {changing !== undefined && <DrainDialog node={changing} onClose={() => setChanging(undefined)} onDone={nodes.reload} />}
+      {changing !== undefined && <DrainDialog node={changing} onClose={() => setChanging(undefined)} />}
     </>
   )
 }
@@ -87,14 +87,12 @@ function controllerColumns(leaderId: number): readonly Column<Json<QuorumMember>
 interface DrainProps {
   readonly node: Node
   readonly onClose: () => void
-  readonly onDone: () => void
 }
 
-function DrainDialog({ node: { nodeId, draining }, onClose, onDone }: DrainProps) {
+function DrainDialog({ node: { nodeId, draining }, onClose }: DrainProps) {
   const change = async (): Promise<void> => {
     const action = draining ? 'NODE_ACTION_UNDRAIN' : 'NODE_ACTION_DRAIN'
     checked((await call('Cluster', 'alterNodes', { nodes: [{ nodeId, action }] })).nodes[0])
-    onDone()
   }
   return (
     <Dialog
@@ -179,11 +177,12 @@ function Settings({ node, searchText }: { readonly node: string; readonly search
       return checked((await call('Cluster', 'describeConfigs', { resources }, { signal, node: target })).resources[0]).entries
     },
     [node],
-    0,
+    30_000,
   )
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   return (
     <>
+      <Problem error={error} />
       <p class="hint">
         {node === '' ? 'Settings of the node that serves this page.' : `Settings of node ${node}.`} Non-default values are highlighted.
         Changes take effect when the node restarts.

@@ -129,12 +129,21 @@ function Health({ cluster, groups, queues, archive }: HealthProps) {
     <Verdict sections={sections} checks={checks} hidden={hidden}>
       {value !== undefined && (
         <p>
-          {count(value.nodes.filter(({ alive }) => alive).length)} of {plural(value.nodes.length, 'node')} up,{' '}
-          <a href={hrefOf(['topics'])}>{plural(value.topicCount, 'topic')}</a>, {plural(value.partitionCount, 'partition')}
+          {nodeSummary(value)}, <a href={hrefOf(['topics'])}>{plural(value.topicCount, 'topic')}</a>,{' '}
+          {plural(value.partitionCount, 'partition')}
         </p>
       )}
     </Verdict>
   )
+}
+
+/** A broker counts as up only if it has just responded, because the metadata can be outdated. */
+function nodeSummary({ nodes, health }: Awaited<ReturnType<typeof loadCluster>>): string {
+  const responding = new Set(health.map(({ nodeId }) => nodeId))
+  const all = plural(nodes.length, 'node')
+  if (nodes.some(({ isStateUnknown }) => isStateUnknown)) return `No active controller, ${count(responding.size)} of ${all} responding`
+  const up = nodes.filter(({ nodeId, alive, roles }) => alive && (responding.has(Number(nodeId)) || !roles.includes('broker')))
+  return `${count(up.length)} of ${all} up`
 }
 
 function GroupBacklogs({ groups: { value, error } }: { readonly groups: Loaded<readonly Group[]> }) {

@@ -13,6 +13,7 @@ interface Row extends Node {
 }
 
 function NodeState({ node }: { readonly node: Node }) {
+  if (node.isStateUnknown) return <State tone="warn">unknown (no controller)</State>
   if (!node.alive) return <State tone="bad">down</State>
   if (node.diskMissingBytes !== undefined) return <State tone="bad">disk full, {bytes(node.diskMissingBytes)} needed</State>
   if (node.degraded !== undefined) return <State tone="bad">degraded ({node.degraded})</State>
