@@ -1,14 +1,15 @@
 /** One queue: its backlog per partition, and its jobs by state. */
-import { useState } from 'preact/hooks'
+import { useEffect, useState } from 'preact/hooks'
 import type { QueueDescription } from '../../protocol/gen/tidemark/v1/queues.ts'
-import { call, checked, type Json } from '../api/call.ts'
+import { call, type Json } from '../api/call.ts'
 import { delayedCountsOf, type QueueName, queuePartitionsOf, sumOf } from '../api/queues.ts'
 import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
-import { Dialog } from '../parts/dialog.tsx'
-import { count, numberOf, plural, span } from '../parts/format.ts'
+import { confirming, type Previewed, presentEffects } from '../parts/effects.tsx'
+import { count, numberOf, span } from '../parts/format.ts'
 import { LagCharts } from '../parts/lag.tsx'
 import { Figure, Head, Loading, Problem, State, Tabs } from '../parts/notices.tsx'
+import { PreviewDialog } from '../parts/preview-dialog.tsx'
 import { QueueTotals } from '../parts/queue-totals.tsx'
 import { hrefOf, type Route } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
@@ -34,24 +35,26 @@ const TABS = {
 
 export function QueuePage({ topic, group, route }: QueueName & { readonly route: Route }) {
   const name = { topic, group }
-  const { value, error, reload } = useLoaded((signal) => queuePartitionsOf(name, signal), [name], 2000)
+  const { value, error } = useLoaded((signal) => queuePartitionsOf(name, signal), [name], 2000)
   const delayed = useLoaded((signal) => delayedCountsOf(signal, topic), [topic]).value
+  const title = useTitle(name)
   const { canChange } = usePermissions(name)
   const [isPurging, setPurging] = useState(false)
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const sum = sumOf(value)
+  const exists = value.length > 0
   const tab = route.query.get('tab') ?? 'jobs'
-  const tabs = Object.entries(TABS).map(([one, title]) => ({ name: one, title, href: hrefOf(['queues', topic, group], { tab: one }) }))
-  const purge = async (): Promise<void> => {
-    for (const result of (await call('Queues', 'purgeQueues', name)).partitions) checked(result)
-    reload()
-  }
+  const tabs = Object.entries(TABS).map(([one, label]) => ({
+    name: one,
+    title: label,
+    href: hrefOf(['queues', topic, group], { tab: one }),
+  }))
   return (
     <>
-      <Head title={topic}>
+      <Head title={title}>
         <span class="faint">group {group}</span>
         {sum.isPaused && <State tone="warn">paused</State>}
-        <Pause group={group} isPaused={sum.isPaused} onDone={reload} />
+        {exists && <Pause group={group} isPaused={sum.isPaused} />}
         {canChange('delete', 'group') && sum.ready + sum.delayed > 0 && (
           <button type="button" onClick={() => setPurging(true)}>
             Purge …
@@ -59,18 +62,27 @@ export function QueuePage({ topic, group, route }: QueueName & { readonly route:
         )}
       </Head>
       <Problem error={error} />
-      <dl class="figures">
-        <Figure label="Ready">{count(sum.ready)}</Figure>
-        <Figure label="In flight">{count(sum.leased)}</Figure>
-        <Figure label="Retrying">{count(sum.delayed)}</Figure>
-        <Figure label="Delayed">{delayed === undefined ? '–' : count(delayed.get(topic))}</Figure>
-        <Figure label="Oldest">{span(sum.oldestAgeMs)}</Figure>
-        <BacklogFigures name={name} />
-      </dl>
-      <QueueTotals queue={sum} />
-      {tab !== 'job' && <LagCharts reader={name} records={sum.ready} ms={sum.oldestAgeMs} pollResult={value} label="Ready" />}
+      {exists ? (
+        <>
+          <dl class="figures">
+            <Figure label="Ready">{count(sum.ready)}</Figure>
+            <Figure label="In flight">{count(sum.leased)}</Figure>
+            <Figure label="Retrying">{count(sum.delayed)}</Figure>
+            <Figure label="Delayed">{delayed === undefined ? '–' : count(delayed.get(topic))}</Figure>
+            <Figure label="Oldest">{span(sum.oldestAgeMs)}</Figure>
+            <BacklogFigures name={name} />
+          </dl>
+          <QueueTotals queue={sum} />
+          {tab !== 'job' && <LagCharts reader={name} records={sum.ready} ms={sum.oldestAgeMs} pollResult={value} label="Ready" />}
+        </>
+      ) : (
+        <p class="notice warn" role="status">
+          Group {group} has no queue on <a href={hrefOf(['topics', topic])}>topic {topic}</a>: the name is wrong, the queue was deleted, or
+          no worker has requested a job yet.
+        </p>
+      )}
       <Tabs tabs={tabs} current={tab} />
-      <JobList key={tab} name={name} tab={tab} />
+      {(exists || route.query.has('tab')) && <JobList key={tab} name={name} tab={tab} />}
       {tab === 'job' && <JobLookup name={name} route={route} />}
       {tab === 'dead' && <DeadLetters name={name} canChange={canChange('read', 'group')} />}
       {tab === 'partitions' && (
@@ -82,15 +94,38 @@ export function QueuePage({ topic, group, route }: QueueName & { readonly route:
           empty="No worker has used this queue yet."
         />
       )}
-      {isPurging && (
-        <Dialog title={`Purge ${topic}`} action="Purge" onAction={purge} onClose={() => setPurging(false)} isDangerous confirmName={topic}>
-          <p>
-            {plural(sum.ready + sum.delayed, 'job')} will be marked as done for {group} and will not be delivered. Delayed jobs and jobs in
-            flight are not affected. This cannot be undone.
-          </p>
-        </Dialog>
-      )}
+      {isPurging && <PurgeDialog name={name} title={title} onClose={() => setPurging(false)} />}
     </>
+  )
+}
+
+/** The name that the queue's users know. The topic of an AMQP queue has an escaped form of it. */
+function useTitle({ topic, group }: QueueName): string {
+  const load = async (signal: AbortSignal): Promise<string | undefined> => {
+    if (group !== `amqp.${topic}`) return undefined
+    const { resources } = await call('Amqp', 'listAmqp', {}, { signal })
+    const queue = resources.find((resource) => resource.topic === topic)
+    return queue && (queue.vhost === '/' ? queue.name : `${queue.name} in ${queue.vhost}`)
+  }
+  const title = useLoaded(load, [topic, group], 0).value ?? topic
+  useEffect(() => {
+    document.title = `${title} · tidemark`
+  }, [title])
+  return title
+}
+
+function PurgeDialog({ name, title, onClose }: { readonly name: QueueName; readonly title: string; readonly onClose: () => void }) {
+  return (
+    <PreviewDialog<Previewed>
+      title={`Purge ${title}`}
+      action="Purge"
+      preview={(signal) => call('Previews', 'purgeQueue', name, { signal })}
+      keys={[name]}
+      present={(previewed) => presentEffects(previewed, title)}
+      onAction={(previewed) => call('Previews', 'purgeQueue', { ...name, ...confirming(previewed) })}
+      onClose={onClose}
+      isDangerous
+    />
   )
 }
 

@@ -8,8 +8,11 @@ import { type Partition, recordsOf, type Topic, topicNamed } from '../api/topics
 import { type OpenTransaction, openTransactions } from '../api/transactions.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
+import { confirming, type Previewed, presentEffects } from '../parts/effects.tsx'
+import { Input } from '../parts/field.tsx'
 import { bytes, count, numberOf, plural, span } from '../parts/format.ts'
 import { Head, Loading, Problem, State, Tabs } from '../parts/notices.tsx'
+import { PreviewDialog } from '../parts/preview-dialog.tsx'
 import { go, hrefOf, type Route } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
 import { ArchiveNotice, TopicArchive, useArchive } from './archive.tsx'
@@ -84,39 +87,36 @@ export function TopicPage({ topic, route }: { readonly topic: string; readonly r
       {tab === 'archive' && <TopicArchive loaded={archive} />}
       {tab === 'settings' && <Settings topic={topic} canChange={canChange('alter-configs', 'topic')} />}
       {tab === 'readers' && <Readers topic={topic} />}
-      {change === 'grow' && <GrowDialog topic={value} onClose={close} onDone={reload} />}
-      {change === 'delete' && <DeleteDialog topic={value} onClose={close} />}
+      {change === 'grow' && <GrowDialog topic={value} onClose={close} />}
+      {change === 'delete' && <DeleteDialog topic={topic} onClose={close} />}
     </>
   )
 }
 
-interface ChangeProps {
-  readonly topic: Topic
-  readonly onClose: () => void
-}
-
-function DeleteDialog({ topic: { about, records, sizeBytes, partitions }, onClose }: ChangeProps) {
-  const remove = async (): Promise<void> => {
-    const [result] = (await call('Cluster', 'deleteTopics', { names: [about.name] })).topics
-    checked(result)
-    if (result?.warning) alert(`Topic ${about.name}: ${result.warning}`)
+function DeleteDialog({ topic, onClose }: { readonly topic: string; readonly onClose: () => void }) {
+  const remove = async (previewed: Previewed): Promise<void> => {
+    const { warning } = await call('Previews', 'deleteTopic', { topic, ...confirming(previewed) })
+    if (warning) alert(`Topic ${topic}: ${warning}`)
     go(hrefOf(['topics']))
   }
   return (
-    <Dialog title={`Delete ${about.name}`} action="Delete" onAction={remove} onClose={onClose} isDangerous confirmName={about.name}>
-      <p>
-        {plural(records, 'record')} in {plural(partitions.length, 'partition')} ({bytes(sizeBytes)}) will be deleted from every node.
-        Without an archive, this cannot be undone.
-      </p>
-    </Dialog>
+    <PreviewDialog<Previewed>
+      title={`Delete ${topic}`}
+      action="Delete"
+      preview={(signal) => call('Previews', 'deleteTopic', { topic }, { signal })}
+      keys={[topic]}
+      present={(previewed) => presentEffects(previewed, topic)}
+      onAction={remove}
+      onClose={onClose}
+      isDangerous
+    />
   )
 }
 
-function GrowDialog({ topic: { about, partitions }, onClose, onDone }: ChangeProps & { readonly onDone: () => void }) {
-  const [draft, setDraft] = useState(partitions.length + 1)
+function GrowDialog({ topic: { about, partitions }, onClose }: { readonly topic: Topic; readonly onClose: () => void }) {
+  const [draft, setDraft] = useState(String(partitions.length + 1))
   const grow = async (): Promise<void> => {
-    checked((await call('Cluster', 'growTopics', { topics: [{ name: about.name, partitions: draft }] })).topics[0])
-    onDone()
+    checked((await call('Cluster', 'growTopics', { topics: [{ name: about.name, partitions: Number(draft) }] })).topics[0])
   }
   return (
     <Dialog
@@ -124,16 +124,11 @@ function GrowDialog({ topic: { about, partitions }, onClose, onDone }: ChangePro
       action={`Increase to ${count(draft)}`}
       onAction={grow}
       onClose={onClose}
-      isDisabled={draft <= partitions.length}
+      isDisabled={Number(draft) <= partitions.length}
     >
       <label class="field">
         <span>Total partitions (currently {count(partitions.length)})</span>
-        <input
-          type="number"
-          min={partitions.length + 1}
-          value={draft}
-          onInput={({ currentTarget }) => setDraft(Number(currentTarget.value))}
-        />
+        <Input type="number" min={partitions.length + 1} value={draft} onValue={setDraft} />
       </label>
       <p>
         Keys may map to different partitions afterwards, so new records are not ordered with older records of the same key. Partitions
@@ -213,7 +208,7 @@ function Settings({ topic, canChange }: { readonly topic: string; readonly canCh
   const resource = { scope: 'CONFIG_SCOPE_TOPIC', name: topic }
   const load = async (signal: AbortSignal): Promise<readonly Json<ConfigEntry>[]> =>
     checked((await call('Cluster', 'describeConfigs', { resources: [resource] }, { signal })).resources[0]).entries
-  const { value, error, reload } = useLoaded(load, [topic], 0)
+  const { value, error } = useLoaded(load, [topic])
   const [changing, setChanging] = useState<Json<ConfigEntry>>()
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const change: Column<Json<ConfigEntry>> = {
@@ -227,6 +222,7 @@ function Settings({ topic, canChange }: { readonly topic: string; readonly canCh
   }
   return (
     <>
+      <Problem error={error} />
       <Table
         label="Settings"
         columns={canChange ? [...SETTING_COLUMNS, change] : SETTING_COLUMNS}
@@ -234,7 +230,7 @@ function Settings({ topic, canChange }: { readonly topic: string; readonly canCh
         keyOf={({ key }) => key}
         empty="No settings."
       />
-      {changing !== undefined && <SettingDialog topic={topic} entry={changing} onClose={() => setChanging(undefined)} onDone={reload} />}
+      {changing !== undefined && <SettingDialog topic={topic} entry={changing} onClose={() => setChanging(undefined)} />}
     </>
   )
 }
@@ -243,27 +239,36 @@ interface SettingProps {
   readonly topic: string
   readonly entry: Json<ConfigEntry>
   readonly onClose: () => void
-  readonly onDone: () => void
 }
 
-function SettingDialog({ topic, entry: { key, value, defaultValue, text }, onClose, onDone }: SettingProps) {
+/** Debounces the preview while the user types. */
+const DEBOUNCE_MS = 300
+
+function SettingDialog({ topic, entry: { key, value, defaultValue, text }, onClose }: SettingProps) {
   const [draft, setDraft] = useState(value)
-  const change = async (): Promise<void> => {
-    const resource = { scope: 'CONFIG_SCOPE_TOPIC', name: topic }
-    const changes = draft === defaultValue ? { reset: [key] } : { set: { [key]: draft } }
-    checked((await call('Cluster', 'alterConfigs', { resources: [{ resource, ...changes }] })).resources[0])
-    onDone()
+  const request = { topic, ...(draft === defaultValue ? { reset: [key] } : { set: { [key]: draft } }) }
+  const preview = async (signal: AbortSignal): Promise<Previewed> => {
+    await new Promise((resolve) => setTimeout(resolve, DEBOUNCE_MS))
+    return call('Previews', 'alterTopic', request, { signal })
   }
   return (
-    <Dialog title={`${key} of ${topic}`} action="Change" onAction={change} onClose={onClose} isDisabled={draft === value}>
+    <PreviewDialog
+      title={`${key} of ${topic}`}
+      action="Change"
+      preview={draft === value ? undefined : preview}
+      keys={[request]}
+      present={(previewed) => presentEffects(previewed, topic)}
+      onAction={(previewed) => call('Previews', 'alterTopic', { ...request, ...confirming(previewed) })}
+      onClose={onClose}
+    >
       <p>{text}</p>
       <label class="field">
         <span>
           Value (current: {value || 'empty'}, default: {defaultValue || 'empty'})
         </span>
-        <input value={draft} onInput={({ currentTarget }) => setDraft(currentTarget.value)} spellcheck={false} />
+        <Input value={draft} onValue={setDraft} />
       </label>
-    </Dialog>
+    </PreviewDialog>
   )
 }
 

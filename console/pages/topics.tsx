@@ -40,7 +40,7 @@ const COLUMNS: readonly Column<Topic>[] = [
 ]
 
 export function TopicsPage({ route }: { readonly route: Route }) {
-  const { value, error, reload } = useLoaded(topicsOf, [])
+  const { value, error } = useLoaded(topicsOf, [])
   const { canChange } = usePermissions()
   const [isCreating, setCreating] = useState(false)
   const searchText = route.query.get('q') ?? ''
@@ -76,18 +76,17 @@ export function TopicsPage({ route }: { readonly route: Route }) {
           empty={searchText === '' ? 'No topics yet.' : `No topic matches “${searchText}”.`}
         />
       )}
-      {isCreating && <NewTopic onClose={() => setCreating(false)} onDone={reload} />}
+      {isCreating && <NewTopic onClose={() => setCreating(false)} />}
     </>
   )
 }
 
-function NewTopic({ onClose, onDone }: { readonly onClose: () => void; readonly onDone: () => void }) {
+function NewTopic({ onClose }: { readonly onClose: () => void }) {
   const [name, setName] = useState('')
   const [partitions, setPartitions] = useState('')
   const create = async (): Promise<void> => {
     const { topics } = await call('Cluster', 'createTopics', { topics: [{ name, partitions: Number(partitions) }] })
     checked(topics[0])
-    onDone()
     go(hrefOf(['topics', name]))
   }
   return (

@@ -10,14 +10,14 @@ it('cannot leave a dialog while its change runs', async (context) => {
   await cluster.createTopic('orders', { partitions: 1 })
   const page = await open(context, cluster, '#/topics/orders?tab=partitions', { expected: /404/ })
   const [requested, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
-  await page.route('**/DeleteTopics', async (route) => {
+  const dialog = page.getByRole('dialog')
+  await page.getByRole('button', { name: 'Delete' }).click()
+  await dialog.getByLabel('to confirm').fill('orders')
+  await page.route('**/DeleteTopic', async (route) => {
     requested.resolve()
     await released.promise
     await route.continue()
   })
-  const dialog = page.getByRole('dialog')
-  await page.getByRole('button', { name: 'Delete' }).click()
-  await dialog.getByLabel('to confirm').fill('orders')
   await dialog.getByRole('button', { name: 'Delete' }).click()
   await requested.promise
   expect(await dialog.getByRole('button', { name: 'Cancel' }).isDisabled()).toBe(true)
