@@ -345,6 +345,8 @@ export interface AlterAccessRequest {
   records: AccessRecord[];
   /** Users to delete, with all their credentials, tokens, ACLs and quotas. */
   removedUsers: string[];
+  /** Fails with UNACCEPTABLE_CREDENTIAL if a user whose password is set already has another one. */
+  keepsPasswords?: boolean | undefined;
 }
 
 /** The result of AlterAccess. */
@@ -2762,7 +2764,7 @@ export const AllocateProducerIdsResponse: MessageFns<AllocateProducerIdsResponse
 };
 
 function createBaseAlterAccessRequest(): AlterAccessRequest {
-  return { records: [], removedUsers: [] };
+  return { records: [], removedUsers: [], keepsPasswords: undefined };
 }
 
 export const AlterAccessRequest: MessageFns<AlterAccessRequest> = {
@@ -2772,6 +2774,9 @@ export const AlterAccessRequest: MessageFns<AlterAccessRequest> = {
     }
     for (const v of message.removedUsers) {
       writer.uint32(18).string(v!);
+    }
+    if (message.keepsPasswords !== undefined) {
+      writer.uint32(24).bool(message.keepsPasswords);
     }
     return writer;
   },
@@ -2803,6 +2808,14 @@ export const AlterAccessRequest: MessageFns<AlterAccessRequest> = {
             }
 
             message.removedUsers.push(reader.string());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.keepsPasswords = reader.bool();
             continue;
           }
         }
