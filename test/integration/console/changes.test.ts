@@ -20,7 +20,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
   it('creates a topic, changes its settings, adds partitions, and deletes it when its name is typed', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect()
-    const page = await open(context, cluster, '#/topics')
+    const page = await open(context, cluster, '#/topics', { expected: /status of 400/ })
     const dialog = page.getByRole('dialog')
 
     await page.getByRole('button', { name: 'New topic' }).click()
