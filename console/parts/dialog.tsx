@@ -44,11 +44,16 @@ export function Dialog({ title, children, action, onAction, isStoppable, onClose
     setRunning(undefined)
     refreshPage()
   }
+  const clearError = ({ type, target }: Event): void => {
+    // Rendering between the `input` and `change` events of a checkbox or a select would undo the user's choice.
+    const isChoice = (target as Element).matches('select, [type=checkbox], [type=radio]')
+    if (type === (isChoice ? 'change' : 'input') && !isIndeterminate(error)) setError(undefined)
+  }
   const isBusy = running !== undefined
   const isUnconfirmed = confirmName !== undefined && typed !== confirmName
   return (
     <dialog ref={dialog} onClose={onClose} closedby={isBusy ? 'none' : 'closerequest'} aria-labelledby="dialog-title">
-      <form onSubmit={(event) => void submit(event)} onInput={() => !isIndeterminate(error) && setError(undefined)}>
+      <form onSubmit={(event) => void submit(event)} onInput={clearError} onChange={clearError}>
         <h2 id="dialog-title">{title}</h2>
         {children}
         {confirmName !== undefined && (
