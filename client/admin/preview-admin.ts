@@ -1,11 +1,12 @@
 /** Destructive changes in two steps: the server previews the effect, and the confirmation does no more than that. */
-import { TidemarkError } from '../../protocol/errors.ts'
+import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import type { ChangePreview } from '../../protocol/gen/tidemark/v1/previews.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkCall, checkKnown } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'
+import type { UnaryCalls } from '../transport/transport.ts'
 import type { AdminCall } from './admin-call.ts'
-import { change } from './changes.ts'
+import { Attempts } from './changes.ts'
 
 /** A change that has not been made yet. */
 export interface PreviewedChange<Result = void> {
@@ -30,8 +31,8 @@ export class PreviewAdmin {
   async deleteTopic(name: TopicName, options: AdminCall = {}): Promise<PreviewedChange> {
     checkCall(options, 'previews.deleteTopic')
     const topic = nameOf(name)
-    return previewed(await this.#client.call('deleteTopic', { topic }, options), async (confirm, { signal }) => {
-      const { warning } = await change(this.#client, 'deleteTopic', { topic, confirm }, { signal })
+    return previewed(await this.#client.call('deleteTopic', { topic }, options), async (confirm, call) => {
+      const { warning } = await confirmed(this.#client, 'deleteTopic', { topic, confirm }, call)
       this.#client.invalidateLeaders(topic)
       if (warning !== undefined) this.#client.warnings.warn('TIDEMARK_NOT_ARCHIVED', `topic ${topic}`, warning)
     })
@@ -46,8 +47,8 @@ export class PreviewAdmin {
     checkCall(options, 'previews.alterConfigs')
     checkKnown(settings, { set: true, reset: true }, 'a change of settings')
     const request = { topic: nameOf(name), set: { ...settings.set }, reset: [...(settings.reset ?? [])] }
-    return previewed(await this.#client.call('alterTopic', request, options), async (confirm, { signal }) => {
-      await change(this.#client, 'alterTopic', { ...request, confirm }, { signal })
+    return previewed(await this.#client.call('alterTopic', request, options), async (confirm, call) => {
+      await confirmed(this.#client, 'alterTopic', { ...request, confirm }, call)
       this.#client.invalidateLeaders(request.topic)
     })
   }
@@ -59,10 +60,30 @@ export class PreviewAdmin {
   ): Promise<PreviewedChange<number>> {
     checkKnown(options, { freeDedupe: true, signal: true }, 'previews.purgeQueue')
     const request = { topic: nameOf(queue.topic), group: queue.group, freeDedupe: options.freeDedupe ?? false }
-    return previewed(await this.#client.call('purgeQueue', request, { signal: options.signal }), async (confirm, { signal }) => {
-      return (await change(this.#client, 'purgeQueue', { ...request, confirm }, { signal })).purged
+    return previewed(await this.#client.call('purgeQueue', request, { signal: options.signal }), async (confirm, call) => {
+      return (await confirmed(this.#client, 'purgeQueue', { ...request, confirm }, call)).purged
     })
   }
+}
+
+/** Retries like any other change, except after a conflict, which only a new preview can resolve. */
+function confirmed<Name extends keyof UnaryCalls>(
+  client: ClusterClient,
+  name: Name,
+  request: UnaryCalls[Name][0],
+  { signal }: AdminCall,
+): Promise<UnaryCalls[Name][1]> {
+  const attempts = new Attempts({ signal })
+  const { isChange, onAttempt, onFailure } = attempts
+  const shouldRetry = ({ code }: TidemarkError): boolean => code !== 'INVALID_UPDATE_VERSION'
+  const send = (): Promise<UnaryCalls[Name][1]> =>
+    client.call(name, request, { signal, isChange, onAttempt, onFailure, shouldRetry }).catch((caught: unknown) => {
+      const error = TidemarkError.from(caught)
+      // After a lost response, the change itself can be the cause of the error.
+      if (attempts.count > 1) throw withOutcome(error, 'indeterminate')
+      throw shouldRetry(error) ? error : withOutcome(error, 'failed')
+    })
+  return client.changes.run(() => attempts.run(send), signal)
 }
 
 function previewed<Result>(
