@@ -57,7 +57,8 @@ async function effectsOf({ title, find, describe, isHeld }: Limit, readers: read
     const { kind, name } = reader
     const count = countBelow(positions, ends, reader)
     if (count === 0) return []
-    if (isHeld && kind !== 'consumer group') return [{ text: `They are kept until the ${kind} ${name} has finished them.` }]
+    if (isHeld && kind !== 'consumer group')
+      return [{ text: `Of these, ${counted(count, 'record')} will be kept until the ${kind} ${name} is done.` }]
     return [{ text: `Of these, the ${kind} ${name} has ${counted(count, 'unread record')}.`, loss: `${title} ${kind} ${name}` }]
   })
   return [{ text: `With ${title}, ${describe(counted(records, 'record'))}.`, loss: title }, ...unread]

@@ -41,7 +41,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
       .poll(() => effects({ 'retention.ms': '30' }))
       .toEqual([
         'With retention.ms=30ms, up to 1,000 records will be deleted.',
-        'They are kept until the queue workers has finished them.',
+        'Of these, 1,000 records will be kept until the queue workers is done.',
         unread,
         expect.stringContaining('even if no consumer has read it'),
       ])
