@@ -54,6 +54,8 @@ export interface CancelDelayedRecordsRequest extends FilteredRequest {
   readonly ids: string[]
   readonly all: boolean
   readonly dryRun: boolean
+  /** The `bounds` of a dry run, which exclude the records that were sent after it. */
+  readonly bounds?: string | undefined
 }
 
 export interface CancelDelayedRecordsResponse {
@@ -62,4 +64,5 @@ export interface CancelDelayedRecordsResponse {
   /** The cursor with which to continue the cancellation in another request. Empty if it is complete. */
   readonly nextCursor: string
   readonly lowerBound: boolean
+  readonly bounds?: string | undefined
 }

@@ -32,17 +32,17 @@ export async function listInShard(shard: ScheduleShard, query: ShardQuery, limit
   return { records: page.records, nextCursor }
 }
 
-/** Cancels the records at `ids`. If `ids` is empty, cancels the next records that match the query's filter. */
+/** Cancels the records at `ids`. If `ids` is empty, cancels the next records that match the query's filter and precede `endOffset`. */
 export async function cancelInShard(
   shard: ScheduleShard,
-  query: ShardQuery,
+  query: ShardQuery & { readonly endOffset: number },
   ids: readonly Position[],
   isDryRun: boolean,
 ): Promise<ShardCancellation> {
   const { positions, nextCursor } = ids.length > 0 ? { positions: ids, nextCursor: '' } : await findMatching(shard, query)
   // There must be no `await` between this check and `cancel`, because a record's delivery could start in between.
   const pending = shard.checkActive()
-  const selected = positions.filter((position) => pending.has(position, query.topicId))
+  const selected = positions.filter((position) => position.offset < query.endOffset && pending.has(position, query.topicId))
   const cancellable = selected.filter((position) => !pending.isMoving(position))
   if (!isDryRun) await shard.cancel(cancellable)
   return { cancelled: cancellable.length, delivering: selected.length - cancellable.length, nextCursor }

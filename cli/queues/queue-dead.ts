@@ -104,18 +104,28 @@ function rowOf({ origin, timestamp, attempts, redriven, reason, key, value }: De
 
 async function change(action: Change, topic: string, flags: DeadFlags, options: GlobalOptions): Promise<void> {
   const selection = optionsOf(flags)
-  if (action === 'drop' && !flags.dryRun) await confirm(`Drop dead letters of group ${flags.group} on topic ${topic}`, options)
+  // A redrive loses nothing, so a script may run it without --yes.
+  const isAsked = !flags.dryRun && options.yes !== true && (action === 'drop' || process.stdin.isTTY)
   await withClient(options, async ({ admin }) => {
+    const name = { topic, group: flags.group }
+    const preview = isAsked ? await admin.queues.deadLetters[action](name, { ...selection, dryRun: true }) : undefined
+    if (preview !== undefined) await confirm(`${questionOf(action, preview)} of group ${flags.group} on topic ${topic}`, options)
     const report = new Report(flags.dryRun ? `would be ${PAST_TENSE[action]} (--dry-run)` : PAST_TENSE[action])
     const callbacks = { onProgress: report.progress.bind(report), onSkip: report.skipped.bind(report), signal: interruptSignal() }
-    const name = { topic, group: flags.group }
-    const result = await admin.queues.deadLetters[action](name, { ...selection, ...callbacks }).catch((error: unknown) => {
+    const confirmed = { ...selection, bounds: preview?.bounds }
+    const result = await admin.queues.deadLetters[action](name, { ...confirmed, ...callbacks }).catch((error: unknown) => {
       report.interrupt()
       throw error
     })
     report.finish(result)
     if (result.count === 0) await noteIfNoDeadLetterTopic(admin, name)
   })
+}
+
+/** The count includes the letters that the dry run skipped, because the reason for skipping one may end before the answer. */
+function questionOf(action: Change, { count, skipped }: DeadLetterResult): string {
+  const total = Object.values(skipped).reduce((sum, one) => sum + one, count)
+  return `${action === 'drop' ? 'Drop' : 'Redrive'} ${total > count ? 'up to ' : ''}${plural(total, 'dead letter')}`
 }
 
 /** Prints the progress and the result of a redrive or drop on standard error. */

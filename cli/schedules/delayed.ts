@@ -112,11 +112,15 @@ function cancel(topic: string, flags: CancelFlags, options: GlobalOptions): Prom
     throw new TidemarkError('USAGE', 'select the records with exactly one of --id, a filter (--key, --due-from, --due-before), and --all')
   const selection = { ...filter, ids, all }
   return withClient(options, async ({ admin }) => {
-    if (!dryRun && options.yes !== true) {
-      const preview = await admin.delayed.cancel(topic, { ...selection, dryRun: true })
-      await confirm(`Cancel ${plural(preview.cancelled, 'delayed record')} of ${topic}`, options)
+    const confirmed = async (): Promise<{ readonly bounds?: string }> => {
+      const { cancelled, bounds } = await admin.delayed.cancel(topic, { ...selection, dryRun: true })
+      if (bounds === undefined && ids === undefined)
+        throw new TidemarkError('UPGRADE_REQUIRED', 'cannot exclude newer records until every node is upgraded: use --id, or pass --yes')
+      await confirm(`Cancel ${plural(cancelled, 'delayed record')} of ${topic}`, options)
+      return bounds === undefined ? {} : { bounds }
     }
-    const result = await admin.delayed.cancel(topic, { ...selection, dryRun })
+    const previewed = dryRun || options.yes === true ? {} : await confirmed()
+    const { bounds: _, ...result } = await admin.delayed.cancel(topic, { ...selection, ...previewed, dryRun })
     if (options.output !== 'table') return printOne({ topic, ...result, dryRun }, options.output)
     const records = `${result.lowerBound ? 'at least ' : ''}${plural(result.cancelled, 'delayed record')}`
     note(dryRun ? `${records} would be cancelled (--dry-run)` : `${records} cancelled`)

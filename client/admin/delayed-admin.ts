@@ -1,6 +1,11 @@
 /** Counts, lists and cancels delayed records that have not been delivered yet. */
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
-import type { CancelDelayedRecordsRequest, DelayedRecordFilter, PendingRecord } from '../../protocol/gen/tidemark/v1/schedules.ts'
+import type {
+  CancelDelayedRecordsRequest,
+  CancelDelayedRecordsResponse,
+  DelayedRecordFilter,
+  PendingRecord,
+} from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { type RecordJson, recordJson } from '../../protocol/json/record-json.ts'
 import { fromRecordMessage } from '../../protocol/records/record-message.ts'
 import { parseTime, type Time } from '../../protocol/times.ts'
@@ -74,6 +79,8 @@ export interface DelayedCancelOptions<K = string | Buffer> extends DelayedFilter
   readonly all?: boolean | undefined
   /** Counts the records without cancelling them. */
   readonly dryRun?: boolean | undefined
+  /** The `bounds` of a dry run with the same selection. Records that were sent after that dry run are not cancelled. */
+  readonly bounds?: string
 }
 
 /** The result of `DelayedAdmin.cancel`. */
@@ -84,6 +91,8 @@ export interface DelayedCancelResult {
   readonly delivering: number
   /** True if `cancelled` may be too low, because a request was retried after its response was lost. The cancellation itself is complete. */
   readonly lowerBound: boolean
+  /** Set by a dry run, once every node supports feature level 9. Pass it as the option `bounds` to cancel only what was counted. */
+  readonly bounds?: string
 }
 
 const FILTER_OPTIONS = { key: true, dueFrom: true, dueBefore: true, signal: true } as const
@@ -140,34 +149,33 @@ export class DelayedAdmin {
     topic: WrittenTopic<K, never>,
     options: DelayedCancelOptions<NoInfer<K>>,
   ): Promise<DelayedCancelResult> {
-    checkKnown(options, { ...FILTER_OPTIONS, ids: true, all: true, dryRun: true }, 'delayed.cancel()')
+    checkKnown(options, { ...FILTER_OPTIONS, ids: true, all: true, dryRun: true, bounds: true }, 'delayed.cancel()')
     const { ids, all = false, dryRun = false, signal } = options
     const filter = await this.#encodeFilter(topic, options)
     const hasFilter = Object.values(filter).some((value) => value !== undefined)
     if ([ids !== undefined, hasFilter, all].filter(Boolean).length !== 1)
       throw usage('select the delayed records to cancel with exactly one of `ids`, a filter (`key`, `dueFrom`, `dueBefore`), and `all`')
     const total = { cancelled: 0, delivering: 0, lowerBound: false }
+    let { bounds } = options
     try {
       for (const batch of ids === undefined ? [[]] : inRequests([...new Set(ids)], REQUEST_RECORDS_MAX)) {
         let cursor = ''
         do {
-          const step = await this.#cancelStep({ topic: nameOf(topic), ids: batch, filter, all, dryRun, cursor }, signal)
+          const step = await this.#cancelStep({ topic: nameOf(topic), ids: batch, filter, all, dryRun, cursor, bounds }, signal)
           total.cancelled += step.cancelled
           total.delivering += step.delivering
           total.lowerBound ||= step.lowerBound
           cursor = step.nextCursor
+          if (dryRun) bounds = step.bounds
         } while (cursor !== '')
       }
     } catch (error) {
       throw !dryRun && (total.cancelled > 0 || total.lowerBound) ? withOutcome(TidemarkError.from(error), 'indeterminate') : error
     }
-    return total
+    return { ...total, ...(dryRun && bounds !== undefined && { bounds }) }
   }
 
-  async #cancelStep(
-    request: CancelDelayedRecordsRequest,
-    signal: AbortSignal | undefined,
-  ): Promise<DelayedCancelResult & { nextCursor: string }> {
+  async #cancelStep(request: CancelDelayedRecordsRequest, signal: AbortSignal | undefined): Promise<CancelDelayedRecordsResponse> {
     if (request.dryRun) return this.#client.call('cancelDelayedRecords', request, { signal })
     const attempts = new Attempts({ signal })
     const response = await attempts.run(() => this.#client.call('cancelDelayedRecords', request, attempts))

@@ -2,6 +2,7 @@
  * Lists, redrives and drops the dead letters of a queue. A node processes one page of letters per request, and this file loops over the
  * pages.
  */
+import { decodeCursor, encodeCursor } from '../../protocol/jobs/dead-letter-cursor.ts'
 import { SKIP_REASONS, type SkipReason } from '../../protocol/jobs/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/dead_letters.ts'
@@ -50,6 +51,8 @@ export interface DeadLetterOptions {
   readonly max?: number
   /** Counts the letters and changes nothing. */
   readonly dryRun?: boolean
+  /** The `bounds` of a dry run with the same filter. Letters that arrived after that dry run are left out. */
+  readonly bounds?: readonly string[] | undefined
   /** Maximum number of letters to redrive or drop per second. */
   readonly rate?: number
   /** Called for each dead letter before it is redriven or dropped. If the callback throws, that letter is neither redriven nor dropped. */
@@ -75,6 +78,8 @@ export interface DeadLetterResult {
   readonly exhausted: number
   /** The number of skipped letters for each reason. */
   readonly skipped: Readonly<Record<DeadLetterSkipReason, number>>
+  /** Set by the dry run of a redrive or drop. Pass it as the option `bounds` to change only the letters that were counted or skipped. */
+  readonly bounds?: readonly string[]
 }
 
 const KNOWN: KnownOptions<DeadLetterOptions> = {
@@ -83,6 +88,7 @@ const KNOWN: KnownOptions<DeadLetterOptions> = {
   since: true,
   max: true,
   dryRun: true,
+  bounds: true,
   rate: true,
   onLetter: true,
   onSkip: true,
@@ -146,6 +152,8 @@ class Pager {
   readonly #skipped = Object.fromEntries(SKIP_REASONS.map((reason) => [reason, 0])) as Record<SkipReason, number>
   /** Spans all pages, so that an error after the first page is `indeterminate`. */
   readonly #attempts = new Attempts()
+  /** For each partition, a page token that ends after the last letter that the dry run found in it. */
+  readonly #bounds = new Map<string, string>()
   #count = 0
   /** The earliest monotonic time at which the `rate` option allows the next page. */
   #nextMs = 0
@@ -160,22 +168,30 @@ class Pager {
   }
 
   async run(): Promise<DeadLetterResult> {
+    const { bounds = [''], dryRun } = this.#options
+    for (const token of bounds) await this.#runFrom(token)
+    const isPreview = dryRun === true && this.#rpc !== 'listDeadLetters'
+    return { ...this.#result(), ...(isPreview && { bounds: [...this.#bounds.values()] }) }
+  }
+
+  /** Processes the pages of one bound, or all pages if `first` is empty. */
+  async #runFrom(first: string): Promise<void> {
     const { max = Number.POSITIVE_INFINITY, rate, dryRun, onSkip, onProgress, signal } = this.#options
     const pageSize = rate === undefined || dryRun === true ? PAGE_SIZE : Math.min(PAGE_SIZE, Math.ceil(rate / PAGES_PER_SECOND))
-    for (let token = ''; this.#count < max;) {
-      const { count, skipped = [], nextPageToken } = await this.#page(token, Math.min(pageSize, max - this.#count))
+    for (let token = first; this.#count < max;) {
+      const { count, skipped = [], nextPageToken, samePageToken } = await this.#page(token, Math.min(pageSize, max - this.#count))
       this.#count += count
+      if (samePageToken && count + skipped.length > 0) this.#bounds.set(partitionOf(samePageToken), boundOf(samePageToken))
       for (const letter of skipped) {
         const reason = letter.reason as SkipReason
         this.#skipped[reason] = (this.#skipped[reason] ?? 0) + 1
         onSkip?.({ origin: originOf(this.#queue, letter), reason })
       }
       onProgress?.(this.#result())
-      if (nextPageToken === '') break
+      if (nextPageToken === '' || (first !== '' && partitionOf(nextPageToken) !== partitionOf(first))) break
       if (nextPageToken === token) await sleep(STALLED_BACKOFF_MS, this.#client.runtime.timers, signal)
       token = nextPageToken
     }
-    return this.#result()
   }
 
   /**
@@ -258,9 +274,22 @@ class Pager {
   }
 }
 
+function partitionOf(token: string): string {
+  const { topicId, partition } = decodeCursor(token)
+  return `${topicId} ${partition}`
+}
+
+/** A page token that covers a partition from its start to the end of the given page. */
+function boundOf(samePageToken: string): string {
+  const { topicId, partition, stopOffset } = decodeCursor(samePageToken)
+  return encodeCursor({ topicId, partition, offset: 0, endOffset: stopOffset })
+}
+
 function checkOptions(options: RedriveOptions, rpc: PageRpc): void {
   checkKnown<DeadLetterOptions>(options, rpc === 'redriveDeadLetters' ? KNOWN_REDRIVE : KNOWN, 'a dead-letter operation')
-  const { rate, max, since, allGroups = false } = options
+  const { rate, max, since, allGroups = false, bounds = [] } = options
+  if (!Array.isArray(bounds) || !bounds.every((bound) => typeof bound === 'string' && bound !== ''))
+    throw new TidemarkError('USAGE', 'bounds is malformed, expected the bounds that a dry run returned')
   if (typeof allGroups !== 'boolean') throw new TidemarkError('USAGE', `allGroups is ${JSON.stringify(allGroups)}, expected true or false`)
   if (rate !== undefined && !(rate > 0)) throw new TidemarkError('USAGE', `rate is ${rate}, expected more than 0 letters per second`)
   if (max !== undefined && !(max >= 0 && Math.floor(max) === max))

@@ -1,7 +1,6 @@
-/** Listing, redriving and dropping dead letters are paginated. This file defines the request, result and page token of one page. */
+/** Listing, redriving and dropping dead letters are paginated. This file defines the request and result of one page. */
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import type { DeadLetterOrigin, SkipReason } from '../../../protocol/jobs/dead-letters.ts'
-import { TidemarkError } from '../../../protocol/errors.ts'
 
 /** Maximum number of dead letters in a page. */
 export const PAGE_SIZE_MAX = 1000
@@ -74,32 +73,6 @@ export interface Page {
 }
 
 export const EMPTY_PAGE: Page = { letters: [], count: 0, reasons: [], skipped: [], nextPageToken: '', samePageToken: '' }
-
-/** Where a page starts. A page covers one partition of one dead-letter topic. */
-export interface Cursor {
-  /** The id of the dead-letter topic. */
-  readonly topicId: string
-  readonly partition: number
-  readonly offset: number
-  /**
-   * The offset at which paging through this partition ends: its high watermark when its first page was read. Redriven jobs that fail again
-   * are written after this offset, so a redrive always terminates.
-   */
-  readonly endOffset?: number | undefined
-  /** If set, the page ends at or before this offset (exclusive). */
-  readonly stopOffset?: number | undefined
-}
-
-export function encodeCursor({ topicId, partition, offset, endOffset, stopOffset }: Cursor): string {
-  return [topicId, partition, offset, endOffset, stopOffset].join('.')
-}
-
-export function decodeCursor(token: string): Cursor {
-  const [, topicId, partition, offset, end, stop] = /^([\w-]{22})\.(\d{1,9})\.(\d{1,15})\.(\d{0,15})\.(\d{0,15})$/.exec(token) ?? []
-  if (topicId === undefined) throw new TidemarkError('INVALID_REQUEST', 'page_token is malformed', { outcome: 'failed' })
-  const [endOffset, stopOffset] = [end, stop].map((text) => (text ? Number(text) : undefined))
-  return { topicId, partition: Number(partition), offset: Number(offset), endOffset, stopOffset }
-}
 
 export function matches({ reasonContains, reason, key, sinceMs }: LetterFilter, { record, origin }: Letter): boolean {
   if (!origin.reason.includes(reasonContains) || (reason !== undefined && origin.reason !== reason)) return false

@@ -4,6 +4,7 @@
  * Every shard of `__scheduled` is queried. A topic's new delayed records all go to one shard, but records that schedules wrote, or that
  * older nodes accepted, may be in any shard. If a shard is unavailable, the request fails instead of returning a partial result.
  */
+import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { SCHEDULED_TOPIC } from '../../../protocol/internal-topics.ts'
 import { isoOf } from '../../../protocol/times.ts'
@@ -14,6 +15,7 @@ import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { checkDelayedAdminSupported } from '../delay-feature.ts'
+import { formatBounds, parseBounds } from '../delayed-bounds.ts'
 import { formatId, parseId } from '../delayed-id.ts'
 import { mergePages } from '../delayed-pages.ts'
 import type {
@@ -104,6 +106,9 @@ export async function cancelDelayedRecords(
   checkSelection(request)
   const ids = [...new Map(request.ids.map(parseId).map((id) => [formatId(id), id])).values()]
   const cursor = request.cursor === '' ? undefined : parseId(request.cursor)
+  if (request.bounds !== undefined) checkAllNodesSupport(broker.view.image, 'bounded-cancellations')
+  const endOffsets = parseBounds(request.bounds ?? '')
+  let isPreview = request.dryRun && allNodesSupport(broker.view.image, 'bounded-cancellations')
   const total = { cancelled: 0, delivering: 0, nextCursor: '', lowerBound: false }
   for (const shard of await shardsOf(broker, request.shard)) {
     const shardIds = ids.filter((id) => id.shard === shard)
@@ -113,7 +118,11 @@ export async function cancelDelayedRecords(
       .atShard<ShardCancellation>(context, shard, {
         kind: request.dryRun ? 'read' : 'idempotent',
         permissions,
-        local: (localShard) => cancelInShard(localShard, query, shardIds, request.dryRun),
+        local: async (localShard) => {
+          const endOffset = endOffsets.get(shard) ?? defaultEndOffset(request, localShard)
+          const result = await cancelInShard(localShard, { ...query, endOffset }, shardIds, request.dryRun)
+          return { ...result, ...(isPreview && { bounds: formatBounds(new Map([[shard, endOffset]])) }) }
+        },
         remote: (node) => node.cancelDelayedRecords({ ...request, shard, cursor: query.cursor === undefined ? '' : request.cursor }),
         onIndeterminate: () => {
           total.lowerBound = !request.dryRun
@@ -125,9 +134,18 @@ export async function cancelDelayedRecords(
       })
     total.cancelled += step.cancelled
     total.delivering += step.delivering
-    if (step.nextCursor !== '') return { ...total, nextCursor: step.nextCursor }
+    total.nextCursor = step.nextCursor
+    isPreview &&= step.bounds !== undefined
+    for (const entry of parseBounds(step.bounds ?? '')) endOffsets.set(...entry)
+    if (step.nextCursor !== '') break
   }
-  return total
+  return { ...total, ...(isPreview && { bounds: formatBounds(endOffsets) }) }
+}
+
+/** Where the selection ends in a shard for which the request has no bound. A confirmed request leaves out what its dry run did not reach. */
+function defaultEndOffset({ dryRun, bounds }: CancelDelayedRecordsRequest, shard: ScheduleShard): number {
+  if (dryRun) return shard.partition.highWatermark
+  return bounds === undefined ? Number.POSITIVE_INFINITY : 0
 }
 
 /**

@@ -143,7 +143,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       const { delayed } = cluster.tm.admin
       await Promise.all([topicWith('cancelled', 9), topicWith('neighbour', 1)])
       const [id = '', otherId = ''] = [...(await list('cancelled', { limit: 1 })), ...(await list('neighbour'))].map((one) => one.id)
-      expect(await delayed.cancel('cancelled', { all: true, dryRun: true })).toEqual({ cancelled: 9, delivering: 0, lowerBound: false })
+      expect(await delayed.cancel('cancelled', { all: true, dryRun: true })).toEqual({
+        cancelled: 9,
+        delivering: 0,
+        lowerBound: false,
+        bounds: expect.any(String),
+      })
       expect(await delayed.cancel('cancelled', { ids: [] })).toMatchObject({ cancelled: 0 })
       expect(await delayed.cancel('cancelled', { ids: [id, id, otherId] })).toMatchObject({ cancelled: 1 })
       expect(await delayed.cancel('cancelled', { ids: [id] })).toMatchObject({ cancelled: 0 })

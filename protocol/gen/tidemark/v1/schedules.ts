@@ -166,7 +166,11 @@ export interface CancelDelayedRecordsRequest {
   /** The `next_cursor` of the previous response. Empty: the first request. */
   cursor: string;
   /** Restricts the request to one partition of `__scheduled`. Nodes set it when they forward a request. */
-  shard?: number | undefined;
+  shard?:
+    | number
+    | undefined;
+  /** The `bounds` of a dry run. Records that were sent after it are not selected. In a dry run, pass those of the previous response. */
+  bounds?: string | undefined;
 }
 
 /** The result of one cancellation request. */
@@ -182,6 +186,8 @@ export interface CancelDelayedRecordsResponse {
    * failover.
    */
   lowerBound: boolean;
+  /** After a dry run: an opaque value that covers the records counted so far. Absent until every node supports feature level 9. */
+  bounds?: string | undefined;
 }
 
 /** A cron schedule, which writes a record repeatedly. */
@@ -987,7 +993,16 @@ export const PendingRecord: MessageFns<PendingRecord> = {
 };
 
 function createBaseCancelDelayedRecordsRequest(): CancelDelayedRecordsRequest {
-  return { topic: "", ids: [], filter: undefined, all: false, dryRun: false, cursor: "", shard: undefined };
+  return {
+    topic: "",
+    ids: [],
+    filter: undefined,
+    all: false,
+    dryRun: false,
+    cursor: "",
+    shard: undefined,
+    bounds: undefined,
+  };
 }
 
 export const CancelDelayedRecordsRequest: MessageFns<CancelDelayedRecordsRequest> = {
@@ -1012,6 +1027,9 @@ export const CancelDelayedRecordsRequest: MessageFns<CancelDelayedRecordsRequest
     }
     if (message.shard !== undefined) {
       writer.uint32(56).uint32(message.shard);
+    }
+    if (message.bounds !== undefined) {
+      writer.uint32(66).string(message.bounds);
     }
     return writer;
   },
@@ -1085,6 +1103,14 @@ export const CancelDelayedRecordsRequest: MessageFns<CancelDelayedRecordsRequest
             message.shard = reader.uint32();
             continue;
           }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.bounds = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1099,7 +1125,7 @@ export const CancelDelayedRecordsRequest: MessageFns<CancelDelayedRecordsRequest
 };
 
 function createBaseCancelDelayedRecordsResponse(): CancelDelayedRecordsResponse {
-  return { cancelled: 0, delivering: 0, nextCursor: "", lowerBound: false };
+  return { cancelled: 0, delivering: 0, nextCursor: "", lowerBound: false, bounds: undefined };
 }
 
 export const CancelDelayedRecordsResponse: MessageFns<CancelDelayedRecordsResponse> = {
@@ -1115,6 +1141,9 @@ export const CancelDelayedRecordsResponse: MessageFns<CancelDelayedRecordsRespon
     }
     if (message.lowerBound !== false) {
       writer.uint32(32).bool(message.lowerBound);
+    }
+    if (message.bounds !== undefined) {
+      writer.uint32(42).string(message.bounds);
     }
     return writer;
   },
@@ -1162,6 +1191,14 @@ export const CancelDelayedRecordsResponse: MessageFns<CancelDelayedRecordsRespon
             }
 
             message.lowerBound = reader.bool();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.bounds = reader.string();
             continue;
           }
         }
