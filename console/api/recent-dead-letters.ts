@@ -1,11 +1,17 @@
-/** Counts recent dead letters from the offsets of the dead-letter topics. It reads no records, and needs only `describe` on the topics. */
+/**
+ * Counts recent dead letters from the offsets of the dead-letter topics, which needs only `describe` on them. For a user who may list the
+ * letters, those that were redriven or dropped are left out.
+ */
 import type { TopicDescription } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { numberOf } from '../parts/format.ts'
 import { call, type Json } from './call.ts'
 import { clusterNow } from './clock.ts'
+import { countDeadLetters } from './dead-letters.ts'
 import { reportGap } from './gaps.ts'
 import { queryAllNodes } from './nodes.ts'
 import { countOffsets } from './offsets.ts'
+import { type Queue, queuesOf } from './queues.ts'
+import { loadSession } from './session.ts'
 
 /** How long a dead letter counts as new. */
 export const RECENT_MS = 3_600_000
@@ -42,11 +48,49 @@ export function sourceFinder<T extends Source>(sources: readonly T[]): (deadLett
   }
 }
 
-/** Counts the dead letters of the last hour, by dead-letter topic. Topics without any are omitted. */
+/** The time per load for counting unresolved letters. The sources that it does not cover keep the number of written letters. */
+const RECOUNT_MS = 2000
+
+/** Counts the unresolved dead letters of the last hour, by dead-letter topic. A count of 0 means that all of them are resolved. */
 export async function recentDeadLetters(
   topics: readonly Json<TopicDescription>[],
   signal: AbortSignal,
 ): Promise<ReadonlyMap<string, number>> {
+  const [counts, queues] = await Promise.all([writtenLetters(topics, signal), queuesOf(signal)])
+  const sinceMs = Math.round(clusterNow() - RECENT_MS)
+  const deadlineMs = performance.now() + RECOUNT_MS
+  for (const [name, { topic, group }] of sourcesToRecount(counts, queues, sinceMs)) {
+    const { allowed } = await loadSession({ topic: name, group })
+    if (performance.now() >= deadlineMs) break
+    if (!allowed.topic.includes('read') || !allowed.group.includes('describe')) continue
+    const source = { topic, group, filter: { sinceMs } }
+    const unresolved = await countDeadLetters(source, signal, deadlineMs - performance.now()).catch(() => undefined)
+    if (unresolved?.isComplete) counts.set(name, unresolved.count)
+  }
+  return counts
+}
+
+/**
+ * The sources whose recent letters may be resolved, by the name of their dead-letter topic. Resolving a letter creates a queue on that
+ * topic. A queue with recent letters but no such topic writes them to a dead-letter target.
+ */
+function sourcesToRecount(counts: ReadonlyMap<string, number>, queues: readonly Queue[], sinceMs: number): Map<string, Source> {
+  const findQueue = sourceFinder(queues)
+  const counted = new Set([...counts.keys()].map(findQueue))
+  const sources = new Map<string, Source>()
+  for (const queue of queues) {
+    const { topic, group } = queue
+    const suffix = `.${group}.dead`
+    if (counts.has(topic)) {
+      const source = findQueue(topic) ?? (topic.endsWith(suffix) ? { topic: topic.slice(0, -suffix.length), group } : undefined)
+      if (source?.group === group) sources.set(topic, source)
+    } else if (queue.lastDeadLetterMs >= sinceMs && !counted.has(queue)) sources.set(`${topic}${suffix}`.replaceAll(/[^\w.-]/g, '-'), queue)
+  }
+  return sources
+}
+
+/** Counts the dead letters that were written in the last hour, by dead-letter topic. Topics without any are omitted. */
+async function writtenLetters(topics: readonly Json<TopicDescription>[], signal: AbortSignal): Promise<Map<string, number>> {
   const partitions = topics
     .filter(({ name }) => isDeadLetterTopic(name))
     .flatMap(({ name, partitions }) => partitions.map(({ partition, leader }) => ({ topic: name, partition, leader })))

@@ -1,41 +1,38 @@
-/** The dead letters of a queue, by failure reason, with dialogs to redrive and drop them. */
-import { useState } from 'preact/hooks'
-import type { SkipReason } from '../../protocol/jobs/dead-letters.ts'
+/** The dead letters of a queue: their failure reasons, a search, and a list in which they can be selected. */
+import { useEffect, useState } from 'preact/hooks'
+import { base64Of } from '../api/base64.ts'
 import {
-  type ChangeProgress,
-  changeDeadLetters,
   countDeadLetters,
   type DeadLetter,
   type DeadLetterChange,
+  type DeadLetterCounts,
+  type Found,
+  type LetterFilter,
   listDeadLetters,
+  searchDeadLetters,
 } from '../api/dead-letters.ts'
 import { isDenied } from '../api/failures.ts'
+import type { QueueName } from '../api/queues.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { KEY_COLUMN, VALUE_COLUMN } from '../parts/decoded.tsx'
-import { Dialog } from '../parts/dialog.tsx'
+import { TextField } from '../parts/field.tsx'
 import { count, numberOf, plural, timeInSeconds } from '../parts/format.ts'
 import { Problem } from '../parts/notices.tsx'
 import { PagedTable } from '../parts/paged-table.tsx'
-import { hrefOf } from '../parts/route.ts'
-import type { Column } from '../parts/table.tsx'
+import { hrefOf, setQuery, useRoute } from '../parts/route.ts'
+import { type Column, Table } from '../parts/table.tsx'
+import { ChangeDialog, Outcome, type OutcomeProps } from './dead-letter-dialog.tsx'
+
+export { SKIPPED } from './dead-letter-dialog.tsx'
 
 /** Maximum number of failure reasons that get their own Redrive and Drop buttons. */
 const REASONS_MAX = 20
 
-export const SKIPPED: Readonly<Record<SkipReason, string>> = {
-  exhausted: 'already redriven three times',
-  superseded: 'the key has a newer value or was deleted',
-  unverifiable: 'the topic is compacted and the original record is no longer in it',
-  'no-key': 'the topic is compacted and the record has no key',
-  'no-schema': 'the record does not have the schema that the topic requires',
-  'too-large': 'larger than max.message.bytes, even compressed',
-  'no-partition': 'the original partition does not exist',
-  leased: 'leased by a worker or an older client',
-}
+const keyOf = ({ topic, partition, offset }: DeadLetter): string => `${topic} ${partition} ${offset}`
 
 const timeOf = ({ record }: DeadLetter): number => numberOf(record?.timestampMs)
 
-const columnsOf = ({ topic, group }: DeadLettersProps['name']): readonly Column<DeadLetter>[] => [
+const columnsOf = ({ topic, group }: QueueName): readonly Column<DeadLetter>[] => [
   {
     title: 'Job',
     value: ({ originPartition, originOffset }) => `${originPartition}:${originOffset}`,
@@ -60,131 +57,165 @@ const columnsOf = ({ topic, group }: DeadLettersProps['name']): readonly Column<
   { title: 'Dead-lettered', value: timeOf, cell: (letter) => timeInSeconds(timeOf(letter)) },
 ]
 
-interface Selection extends DeadLetterChange {
-  readonly count: number
-  /** True if counting was incomplete, so that there may be more dead letters than `count`. */
-  readonly isLowerBound: boolean
+type Selected = ReadonlyMap<string, DeadLetter>
+type Choice = Pick<DeadLetterChange, 'action' | 'filter' | 'letters'>
+
+function checkboxColumn(selected: Selected, onSelected: (selected: Selected) => void): Column<DeadLetter> {
+  const toggle = (letter: DeadLetter): void => {
+    const next = new Map(selected)
+    if (!next.delete(keyOf(letter))) next.set(keyOf(letter), letter)
+    onSelected(next)
+  }
+  return {
+    title: 'Select',
+    value: () => undefined,
+    cell: (letter) => (
+      <label class="check">
+        <input
+          type="checkbox"
+          aria-label={`Select job ${letter.originPartition}:${letter.originOffset}`}
+          checked={selected.has(keyOf(letter))}
+          onChange={() => toggle(letter)}
+        />
+      </label>
+    ),
+  }
 }
 
-interface DeadLettersProps {
-  readonly name: { readonly topic: string; readonly group: string }
-  readonly canChange: boolean
-}
-
-export function DeadLetters({ name, canChange }: DeadLettersProps) {
+export function DeadLetters({ name, canChange }: { readonly name: QueueName; readonly canChange: boolean }) {
+  const { query } = useRoute()
+  const [reason, key] = [query.get('reason') ?? '', query.get('key') ?? '']
+  const { value: counts, error } = useLoaded((signal) => countDeadLetters(name, signal), [name])
+  const [choice, setChoice] = useState<Choice>()
+  const [outcome, setOutcome] = useState<OutcomeProps>()
+  /** Counts the attempted changes. Each one restarts the list. */
   const [turn, setTurn] = useState(0)
-  const {
-    value = { count: 0, reasons: [], isComplete: false },
-    error,
-    reload,
-  } = useLoaded((signal) => countDeadLetters(name, signal), [name])
-  const [selection, setSelection] = useState<Selection>()
-  const [result, setResult] = useState<ChangeProgress>()
-  const { reasons, isComplete } = value
-  const choices = [...(reasons.length > 1 ? [[undefined, value.count] as const] : []), ...reasons.slice(0, REASONS_MAX)]
-  const close = (): void => {
-    setSelection(undefined)
-    setTurn(turn + 1)
-    reload()
+  const [selected, setSelected] = useState<Selected>(new Map())
+  const listKey = JSON.stringify([name, reason, key, turn])
+  useEffect(() => setSelected(new Map()), [listKey])
+  if (isDenied(error)) return <Problem error={error} />
+  const filter = { ...(reason !== '' && { reasonContains: reason }), ...(key !== '' && { key: base64Of(new TextEncoder().encode(key)) }) }
+  const isSearch = reason !== '' || key !== ''
+  const columns = [...(canChange ? [checkboxColumn(selected, setSelected)] : []), ...columnsOf(name)]
+  const onChoice = canChange ? setChoice : undefined
+  const onEnd = (ended: OutcomeProps | undefined): void => {
+    setOutcome(ended)
+    setTurn((last) => last + 1)
   }
   return (
     <>
       <Problem error={error} />
-      {result !== undefined && <Skipped progress={result} />}
-      {canChange && value.count > 0 && (
-        <ul class="reasons" aria-label="Reasons">
-          {choices.map(([reason, total]) => {
-            const select = (action: Selection['action']) => () =>
-              setSelection({ ...name, action, reason, count: total, isLowerBound: !isComplete })
-            return (
-              <li key={JSON.stringify([reason])}>
-                <b>{`${count(total)}${isComplete ? '' : '+'}`}</b>
-                <span class="reason">{reason === undefined ? `all ${plural(reasons.length, 'reason')}` : reason || 'no reason'}</span>
-                <button type="button" class="small" onClick={select('redrive')}>
-                  Redrive …
-                </button>
-                <button type="button" class="small" onClick={select('drop')}>
-                  Drop …
-                </button>
-              </li>
-            )
-          })}
-        </ul>
+      {outcome !== undefined && <Outcome {...outcome} />}
+      {canChange && !isSearch && counts !== undefined && counts.count > 0 && <Reasons counts={counts} onChoice={setChoice} />}
+      <div class="row" role="search">
+        <TextField label="Reason contains" value={reason} onValue={(typed) => setQuery({ reason: typed })} />
+        <TextField label="Key (exact match)" value={key} onValue={(typed) => setQuery({ key: typed })} />
+      </div>
+      {canChange && counts?.count !== 0 && (
+        <div class="bar" role="group" aria-label="Selected letters">
+          <span>{count(selected.size)} selected</span>
+          <Actions isDisabled={selected.size === 0} onAction={(action) => setChoice({ action, letters: [...selected.values()] })} />
+        </div>
       )}
-      {!isDenied(error) && (
+      {isSearch ? (
+        <Search key={listKey} name={name} filter={filter} columns={columns} onChoice={onChoice} />
+      ) : (
         <PagedTable
-          key={turn}
+          key={listKey}
           label="Dead letters"
-          columns={columnsOf(name)}
+          columns={columns}
           load={(cursor, signal) => listDeadLetters(name, cursor, signal)}
-          keyOf={({ topic, partition, offset }) => `${topic} ${partition} ${offset}`}
+          keyOf={keyOf}
           empty="No dead letters."
         />
       )}
-      {value.count > 0 && <p class="hint">{`${isComplete ? '' : 'At least '}${plural(value.count, 'dead letter')} in total.`}</p>}
-      {selection !== undefined && <ChangeDialog selection={selection} onClose={close} onDone={setResult} />}
+      {counts !== undefined && counts.count > 0 && (
+        <p class="hint">{`${counts.isComplete ? '' : 'At least '}${plural(counts.count, 'dead letter')} in total.`}</p>
+      )}
+      {choice !== undefined && <ChangeDialog change={{ ...name, ...choice }} onClose={() => setChoice(undefined)} onEnd={onEnd} />}
     </>
   )
 }
 
-function Skipped({ progress }: { readonly progress: ChangeProgress }) {
+function Actions({ onAction, isDisabled }: { readonly onAction: (action: Choice['action']) => void; readonly isDisabled?: boolean }) {
   return (
     <>
-      {[...progress.skipped].map(([reason, total]) => (
-        <p key={reason} role="status">
-          {plural(total, 'record')} skipped: {SKIPPED[reason as SkipReason] ?? reason}.
-        </p>
-      ))}
+      <button type="button" class="small" disabled={isDisabled} onClick={() => onAction('redrive')}>
+        Redrive …
+      </button>
+      <button type="button" class="small" disabled={isDisabled} onClick={() => onAction('drop')}>
+        Drop …
+      </button>
     </>
   )
 }
 
-interface ChangeProps {
-  readonly selection: Selection
-  readonly onClose: () => void
-  readonly onDone: (result: ChangeProgress) => void
+function Reasons({ counts, onChoice }: { readonly counts: DeadLetterCounts; readonly onChoice: (choice: Choice) => void }) {
+  const { reasons, isComplete } = counts
+  const choices = [...(reasons.length > 1 ? [[undefined, counts.count] as const] : []), ...reasons.slice(0, REASONS_MAX)]
+  return (
+    <>
+      <ul class="reasons" aria-label="Reasons">
+        {choices.map(([reason, total]) => (
+          <li key={JSON.stringify([reason])}>
+            <b>{`${count(total)}${isComplete ? '' : '+'}`}</b>
+            <span class="reason" title={reason}>
+              {reason === undefined ? `all ${plural(reasons.length, 'reason')}` : reason || 'no reason'}
+            </span>
+            <Actions onAction={(action) => onChoice({ action, filter: reason === undefined ? {} : { reason } })} />
+          </li>
+        ))}
+      </ul>
+      {reasons.length > REASONS_MAX && (
+        <p class="hint">{`These are the ${REASONS_MAX} most frequent of ${plural(reasons.length, 'reason')}. Search to find the others.`}</p>
+      )}
+    </>
+  )
 }
 
-function ChangeDialog({ selection, onClose, onDone }: ChangeProps) {
-  const { topic, group, action, reason } = selection
-  const isRedrive = action === 'redrive'
-  const [progress, setProgress] = useState<ChangeProgress>()
-  const [allGroups, setAllGroups] = useState(false)
-  const run = async (stop: AbortSignal): Promise<void> =>
-    onDone(await changeDeadLetters({ topic, group, action, reason, ...(allGroups && { allGroups }) }, stop, setProgress))
+interface SearchProps {
+  readonly name: QueueName
+  readonly filter: LetterFilter
+  readonly columns: readonly Column<DeadLetter>[]
+  /** Undefined if the user may not change letters. */
+  readonly onChoice: ((choice: Choice) => void) | undefined
+}
+
+/** Searches to the end, unless it is stopped. Give it a `key` that changes with the filter. */
+function Search({ name, filter, columns, onChoice }: SearchProps) {
+  const [stop, setStop] = useState(() => new AbortController())
+  const [found, setFound] = useState<Found>()
+  const [end, setEnd] = useState<'complete' | 'stopped' | Error>()
+  useEffect(() => {
+    const run = async (): Promise<void> => {
+      for await (const soFar of searchDeadLetters(name, filter, stop.signal)) setFound(soFar)
+    }
+    setFound(undefined)
+    setEnd(undefined)
+    run().then(
+      () => setEnd('complete'),
+      (error: Error) => setEnd(stop.signal.aborted ? 'stopped' : error),
+    )
+    return () => stop.abort()
+  }, [stop])
+  const { rows = [], count: total = 0, next } = found ?? {}
+  const matches = `${plural(total, 'matching letter')}${total > rows.length ? `, of which the first ${count(rows.length)} are listed` : ''}`
+  const place = next === undefined ? '' : ` at offset ${count(next.offset)} of partition ${next.partition}`
   return (
-    <Dialog
-      title={isRedrive ? `Redrive to ${topic}` : 'Drop dead letters'}
-      action={isRedrive ? 'Redrive' : 'Drop'}
-      onAction={run}
-      isStoppable
-      onClose={onClose}
-      isDangerous={!isRedrive}
-      {...(!isRedrive && { confirmName: topic })}
-    >
-      <p>
-        {selection.isLowerBound && 'At least '}
-        {plural(selection.count, 'record')}
-        {reason !== undefined && <> with the reason “{reason}”</>}{' '}
-        {isRedrive
-          ? `will be written to ${topic} again, for ${allGroups ? 'all of its groups' : `the group ${group}`}. Records that were redriven three times are skipped.`
-          : 'will be dropped. This cannot be undone.'}
-      </p>
-      {isRedrive && (
-        <label class="check">
-          <input type="checkbox" checked={allGroups} disabled={progress !== undefined} onChange={() => setAllGroups(!allGroups)} /> Also
-          deliver them to the other queues, groups, webhooks and routes
-        </label>
-      )}
-      {progress !== undefined && (
-        <>
-          <p role="status">
-            {count(progress.count)} of {count(selection.count)} {isRedrive ? 'redriven' : 'dropped'}. If you stop, the remaining letters
-            stay.
-          </p>
-          <Skipped progress={progress} />
-        </>
-      )}
-    </Dialog>
+    <>
+      <Problem error={end instanceof Error ? end : undefined} />
+      <div class="bar" role="group" aria-label="Matching letters">
+        <span role="status">
+          {end === undefined && `Searching${place}: ${matches} so far.`}
+          {end === 'complete' && `Found ${matches}.`}
+          {end !== undefined && end !== 'complete' && `Stopped${place}: ${matches}. The rest was not searched.`}
+        </span>
+        <button type="button" class="small" onClick={() => (end === undefined ? stop.abort() : setStop(new AbortController()))}>
+          {end === undefined ? 'Stop' : 'Search again'}
+        </button>
+        {onChoice !== undefined && total > 0 && <Actions onAction={(action) => onChoice({ action, filter })} />}
+      </div>
+      {rows.length > 0 && <Table label="Dead letters" columns={columns} rows={rows} keyOf={keyOf} empty="" />}
+    </>
   )
 }
