@@ -137,14 +137,21 @@ export function DeadLetters({ name, canChange }: { readonly name: QueueName; rea
   )
 }
 
-function Actions({ onAction, isDisabled }: { readonly onAction: (action: Choice['action']) => void; readonly isDisabled?: boolean }) {
+interface ActionsProps {
+  readonly onAction: (action: Choice['action']) => void
+  /** Follows the verb on each button. */
+  readonly scope?: string
+  readonly isDisabled?: boolean
+}
+
+function Actions({ onAction, scope = '', isDisabled }: ActionsProps) {
   return (
     <>
       <button type="button" class="small" disabled={isDisabled} onClick={() => onAction('redrive')}>
-        Redrive …
+        Redrive {scope} …
       </button>
       <button type="button" class="small" disabled={isDisabled} onClick={() => onAction('drop')}>
-        Drop …
+        Drop {scope} …
       </button>
     </>
   )
@@ -213,7 +220,7 @@ function Search({ name, filter, columns, onChoice }: SearchProps) {
         <button type="button" class="small" onClick={() => (end === undefined ? stop.abort() : setStop(new AbortController()))}>
           {end === undefined ? 'Stop' : 'Search again'}
         </button>
-        {onChoice !== undefined && total > 0 && <Actions onAction={(action) => onChoice({ action, filter })} />}
+        {onChoice !== undefined && total > 0 && <Actions scope="all" onAction={(action) => onChoice({ action, filter })} />}
       </div>
       {rows.length > 0 && <Table label="Dead letters" columns={columns} rows={rows} keyOf={keyOf} empty="" />}
     </>

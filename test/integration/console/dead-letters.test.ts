@@ -21,14 +21,16 @@ it('counts all dead letters, pages through them, and reports redrive progress an
   await expect.poll(() => rows.getByText('timeout', { exact: true }).count()).toBe(50)
 
   const lastPage = Promise.withResolvers<void>()
+  let pages = 0
   await page.route('**/RedriveDeadLetters', async (route) => {
-    if ((route.request().postDataJSON() as { pageToken: string }).pageToken !== '') await lastPage.promise
+    if (!(route.request().postDataJSON() as { dryRun: boolean }).dryRun && ++pages > 1) await lastPage.promise
     await route.continue()
   })
   const dialog = page.getByRole('dialog')
   await page.getByLabel('Reasons').getByRole('listitem').filter({ hasText: '1,200' }).getByRole('button', { name: 'Redrive' }).click()
+  await dialog.getByText('1 record will be skipped').waitFor()
   await dialog.getByRole('button', { name: 'Redrive' }).click()
-  await dialog.getByText('999 of 1,200 redriven').waitFor()
+  await dialog.getByText('999 of 1,199 redriven').waitFor()
   lastPage.resolve()
   await dialog.waitFor({ state: 'detached' })
   await page.getByText('1 record skipped: the original partition does not exist.').waitFor()
