@@ -117,7 +117,8 @@ async function create(name: string, flags: CreateFlags, options: GlobalOptions):
   const start = fromStart ? 'earliest' : 'latest'
   await withClient(options, async ({ admin }) => {
     const created = await admin.push.create(name, { topic, url, start, ...(secret !== undefined && { secret }), ...settingsOf(flags) })
-    if (created.secret === undefined) note(`webhook ${name} already exists with the same settings`)
+    if (created.secret === undefined)
+      note(`webhook ${name} already exists with the same settings${fromStart ? ', and keeps its position' : ''}`)
     else if (secret === undefined) await printSecret(name, created.secret, options)
     const waiting = (await admin.queues.describe({ topic, group: name })).reduce((sum, { ready, delayed }) => sum + ready + delayed, 0)
     if (created.secret !== undefined && start === 'latest' && waiting > 0)
@@ -186,7 +187,10 @@ async function update(name: string, { to, takeOwnership, ...flags }: UpdateFlags
   await withClient(options, async ({ admin }) => {
     const before = await admin.push.describe(name)
     await admin.push.update(name, settings)
-    const { paused, owner } = await admin.push.describe(name)
+    const { paused, owner, headers } = await admin.push.describe(name)
+    for (const header of before.headers)
+      if (!headers.includes(header) && settings.headers?.[header] === undefined)
+        note(`warning: the header ${header} was removed, because the URL has another scheme, host or port; to set it again, pass --header`)
     if (owner !== before.owner) note(`the owner of ${name} is now ${owner} instead of ${before.owner}`)
     note(paused ? `${name} updated, but it is paused; to resume it, run: tidemark webhook resume ${name}` : `${name} updated`)
   })

@@ -1,7 +1,7 @@
 /** The page of one route: its progress in each partition, and the buttons that change it. */
 import { useState } from 'preact/hooks'
 import { call } from '../api/call.ts'
-import { lagOf, type TopicRoute, totalOf } from '../api/routes.ts'
+import { lagOf, type TopicRoute } from '../api/routes.ts'
 import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
@@ -10,7 +10,7 @@ import { count, numberOf } from '../parts/format.ts'
 import { Figure, Head, Loading, Problem } from '../parts/notices.tsx'
 import { go, hrefOf } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
-import { lagText, RouteState } from './routes.tsx'
+import { lagText, RouteState, totalText } from './routes.tsx'
 
 const PARTITIONS: readonly Column<TopicRoute['partitions'][number]>[] = [
   { title: 'Partition', isNumber: true, value: ({ partition }) => numberOf(partition) },
@@ -26,7 +26,7 @@ async function loadRoute(name: string, signal: AbortSignal): Promise<TopicRoute>
 }
 
 export function RoutePage({ name }: { readonly name: string }) {
-  const { value: route, error, reload } = useLoaded((signal) => loadRoute(name, signal), [name], 2000)
+  const { value: route, error } = useLoaded((signal) => loadRoute(name, signal), [name], 2000)
   const { canChange } = usePermissions({ group: name })
   const [change, setChange] = useState<Change>()
   if (route === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
@@ -53,9 +53,9 @@ export function RoutePage({ name }: { readonly name: string }) {
           <RouteState route={route} />
         </Figure>
         <Figure label="Lag">{lagText(lagOf(route))}</Figure>
-        <Figure label="Copied">{count(totalOf(route, 'copied'))}</Figure>
-        <Figure label="Filtered out">{count(totalOf(route, 'filtered'))}</Figure>
-        <Figure label="Lost to retention">{count(totalOf(route, 'lost'))}</Figure>
+        <Figure label="Copied">{totalText(route, 'copied')}</Figure>
+        <Figure label="Filtered out">{totalText(route, 'filtered')}</Figure>
+        <Figure label="Lost to retention">{totalText(route, 'lost')}</Figure>
       </dl>
       <p>
         Copies the records of <a href={hrefOf(['topics', source])}>{source}</a> to <a href={hrefOf(['topics', target])}>{target}</a>
@@ -75,7 +75,7 @@ export function RoutePage({ name }: { readonly name: string }) {
         keyOf={({ partition }) => String(partition)}
         empty="The progress is not available."
       />
-      {change !== undefined && <ChangeDialog route={route} change={change} onDone={reload} onClose={() => setChange(undefined)} />}
+      {change !== undefined && <ChangeDialog route={route} change={change} onClose={() => setChange(undefined)} />}
     </>
   )
 }
@@ -85,30 +85,31 @@ type Change = 'Pause' | 'Resume' | 'Edit' | 'Delete'
 interface ChangeProps {
   readonly route: TopicRoute
   readonly change: Change
-  readonly onDone: () => void
   readonly onClose: () => void
 }
 
-function ChangeDialog({ route, change, onDone, onClose }: ChangeProps) {
+function ChangeDialog({ route, change, onClose }: ChangeProps) {
   const { name } = route
-  const [filter, setFilter] = useState(route.filter.join('\n'))
+  const [initialFilter] = useState(route.filter.join('\n'))
+  const [filter, setFilter] = useState(initialFilter)
   const [takeOwnership, setTakeOwnership] = useState(false)
   const common = { title: `${change} ${name}`, action: change, onClose }
   switch (change) {
     case 'Pause':
       return (
-        <Dialog {...common} onAction={() => call('Routes', 'pauseRoute', { name }).then(onDone)}>
+        <Dialog {...common} onAction={() => call('Routes', 'pauseRoute', { name })}>
           <p>No records are copied until the route is resumed. By default, retention of the source topic waits for it.</p>
         </Dialog>
       )
     case 'Resume':
       return (
-        <Dialog {...common} onAction={() => call('Routes', 'resumeRoute', { name }).then(onDone)}>
+        <Dialog {...common} onAction={() => call('Routes', 'resumeRoute', { name })}>
           <p>The route continues from where it was paused.</p>
         </Dialog>
       )
     case 'Edit': {
-      const save = () => call('Routes', 'updateRoute', { name, filter: { conditions: conditionsOf(filter) }, takeOwnership }).then(onDone)
+      const changed = filter !== initialFilter && { filter: { conditions: conditionsOf(filter) } }
+      const save = () => call('Routes', 'updateRoute', { name, ...changed, takeOwnership })
       return (
         <Dialog {...common} action="Save" onAction={save}>
           <FilterField value={filter} onValue={setFilter} />

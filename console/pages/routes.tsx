@@ -1,6 +1,6 @@
 /** The list of routes, with their topics, state and lag. */
 import { useState } from 'preact/hooks'
-import { call } from '../api/call.ts'
+import { CallError, call } from '../api/call.ts'
 import { lagOf, stateOf, type TopicRoute, totalOf } from '../api/routes.ts'
 import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
@@ -22,6 +22,10 @@ export function lagText(lag: number | string | undefined): string {
   return lag === undefined ? 'unknown' : count(lag)
 }
 
+export function totalText(route: TopicRoute, field: 'copied' | 'filtered' | 'lost'): string {
+  return route.partitions.length === 0 ? 'unknown' : count(totalOf(route, field))
+}
+
 const COLUMNS: readonly Column<TopicRoute>[] = [
   { title: 'Route', isWide: true, value: ({ name }) => name, cell: ({ name }) => <a href={hrefOf(['routes', name])}>{name}</a> },
   { title: 'From', value: ({ source }) => source, cell: ({ source }) => <a href={hrefOf(['topics', source])}>{source}</a> },
@@ -29,7 +33,7 @@ const COLUMNS: readonly Column<TopicRoute>[] = [
   { title: 'Filter', value: ({ filter }) => filter.join(), cell: ({ filter }) => <code class="cut">{filter.join(', ')}</code> },
   { title: 'State', value: stateOf, cell: (route) => <RouteState route={route} /> },
   { title: 'Lag', isNumber: true, value: lagOf, cell: (route) => lagText(lagOf(route)) },
-  { title: 'Copied', isNumber: true, value: (route) => totalOf(route, 'copied'), cell: (route) => count(totalOf(route, 'copied')) },
+  { title: 'Copied', isNumber: true, value: (route) => totalOf(route, 'copied'), cell: (route) => totalText(route, 'copied') },
 ]
 
 export function RoutesPage({ route }: { readonly route: Route }) {
@@ -71,7 +75,8 @@ function NewRoute({ onClose }: { readonly onClose: () => void }) {
   const [filter, setFilter] = useState('')
   const [fromStart, setFromStart] = useState(false)
   const create = async (): Promise<void> => {
-    await call('Routes', 'createRoute', { name, source, target, filter: conditionsOf(filter), fromStart })
+    const { created } = await call('Routes', 'createRoute', { name, source, target, filter: conditionsOf(filter), fromStart })
+    if (!created) throw new CallError('ROUTE_ALREADY_EXISTS', `route ${name} already exists`, 'failed')
     go(hrefOf(['routes', name]))
   }
   return (

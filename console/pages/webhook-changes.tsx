@@ -5,14 +5,13 @@ import { base64Of } from '../api/base64.ts'
 import { call, type Json } from '../api/call.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { go, hrefOf } from '../parts/route.ts'
-import { WebhookDialog } from './webhook-dialog.tsx'
+import { EditWebhook } from './webhook-dialog.tsx'
 
 interface ChangesProps {
   readonly subscription: Json<PushSubscription>
   readonly isPaused: boolean
-  /** Whether the webhook's latest HTTP request has failed. */
+  /** Whether records may be waiting for a retry. */
   readonly isFailing: boolean
-  readonly onDone: () => void
   readonly onSecret: (secret: string) => void
 }
 
@@ -45,12 +44,9 @@ export function WebhookChanges({ isPaused, isFailing, ...props }: ChangesProps) 
 
 type ChangeProps = Omit<ChangesProps, 'isPaused' | 'isFailing'> & { readonly change: Change; readonly onClose: () => void }
 
-function ChangeDialog({ change, subscription, onDone, onSecret, onClose }: ChangeProps) {
+function ChangeDialog({ change, subscription, onSecret, onClose }: ChangeProps) {
   const { name } = subscription
-  const send = async (what: 'pauseSubscription' | 'resumeSubscription'): Promise<void> => {
-    await call('Push', what, { name })
-    onDone()
-  }
+  const send = (what: 'pauseSubscription' | 'resumeSubscription') => call('Push', what, { name })
   const renewSecret = async (): Promise<void> => {
     const newSecret = `whsec_${base64Of(crypto.getRandomValues(new Uint8Array(32)))}`
     await call('Push', 'updateSubscription', { name, newSecret })
@@ -74,7 +70,7 @@ function ChangeDialog({ change, subscription, onDone, onSecret, onClose }: Chang
         </Dialog>
       )
     case 'settings':
-      return <WebhookDialog existing={subscription} onClose={onClose} onDone={onDone} />
+      return <EditWebhook current={subscription} onClose={onClose} />
     case 'secret':
       return (
         <Dialog title={`New secret for ${name}`} action="Generate" onAction={renewSecret} onClose={onClose}>
@@ -84,7 +80,7 @@ function ChangeDialog({ change, subscription, onDone, onSecret, onClose }: Chang
     case 'delete':
       return (
         <Dialog title={`Delete ${name}`} action="Delete" onAction={remove} onClose={onClose} isDangerous confirmName={name}>
-          <p>The webhook stops sending requests, and its signing secret is deleted.</p>
+          <p>The webhook stops sending requests, and its signing secret is deleted. Its queue remains, and keeps the unsent records.</p>
         </Dialog>
       )
   }

@@ -1,15 +1,16 @@
 /** The page of one webhook: its delivery state and the results of its latest requests. */
 import { useState } from 'preact/hooks'
-import { call } from '../api/call.ts'
 import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
+import { attemptsOf, loadWebhooks, sumOf, type Webhook } from '../api/webhooks.ts'
 import { count, numberOf, span, time } from '../parts/format.ts'
 import { Figure, Head, Loading, Problem, State } from '../parts/notices.tsx'
 import { hrefOf } from '../parts/route.ts'
 import { Secret } from '../parts/secret.tsx'
 import { type Column, Table } from '../parts/table.tsx'
+import { lagText } from './routes.tsx'
 import { WebhookChanges } from './webhook-changes.tsx'
-import { attemptsOf, sumOf, type Webhook, WebhookState } from './webhooks.tsx'
+import { WebhookState } from './webhooks.tsx'
 
 type Attempt = ReturnType<typeof attemptsOf>[number]
 
@@ -27,17 +28,12 @@ const ATTEMPTS: readonly Column<Attempt>[] = [
   },
 ]
 
-async function loadWebhook(name: string, signal: AbortSignal): Promise<Webhook> {
-  // The node returns an error for an unknown name, so the list has an element.
-  return (await call('Push', 'listSubscriptions', { name }, { signal })).subscriptions[0] as Webhook
-}
-
 export function WebhookPage({ name }: { readonly name: string }) {
-  const { value, error, reload } = useLoaded((signal) => loadWebhook(name, signal), [name], 2000)
+  const { value, error } = useLoaded(async (signal) => (await loadWebhooks(signal, name))[0], [name], 2000)
   const { canChange } = usePermissions({ group: name })
   const [secret, setSecret] = useState('')
   if (value?.subscription === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
-  const { subscription, paused, trouble, nodes } = value
+  const { subscription, paused, trouble, nodes, backlog, retrying } = value
   const attempts = attemptsOf(value)
   return (
     <>
@@ -46,8 +42,7 @@ export function WebhookPage({ name }: { readonly name: string }) {
           <WebhookChanges
             subscription={subscription}
             isPaused={paused}
-            isFailing={Boolean(attempts[0]?.problem)}
-            onDone={reload}
+            isFailing={retrying !== 0 || Boolean(attempts[0]?.problem)}
             onSecret={setSecret}
           />
         )}
@@ -63,6 +58,8 @@ export function WebhookPage({ name }: { readonly name: string }) {
         <Figure label="State">
           <WebhookState webhook={value} />
         </Figure>
+        <Figure label="Backlog">{lagText(backlog)}</Figure>
+        <Figure label="Waiting for a retry">{lagText(retrying)}</Figure>
         <Figure label="Delivered">{count(sumOf(value, ({ delivered }) => delivered))}</Figure>
         <Figure label="Failed">{count(sumOf(value, ({ failed }) => failed))}</Figure>
         <Figure label="Dead-lettered">{count(sumOf(value, ({ givenUp }) => givenUp))}</Figure>

@@ -56,6 +56,15 @@ it.each(COMMAND_NAMES)('`tidemark %s` reports invalid input and how to fix it', 
   expect((await cli([command, 'pause', 'none'])).stderr).toMatch(/no webhook named "none"/)
 })
 
+it('`tidemark webhook update` names the headers that a new origin discards', async () => {
+  await createTopic('moved')
+  const [first, second] = [await Receiver.start(), await Receiver.start()]
+  await cli(['webhook', 'create', 'moved', '--topic', 'moved', '--to', first.url, '-H', 'authorization=a', '-H', 'x-team=a'])
+  const { stderr } = await cli(['webhook', 'update', 'moved', '--to', second.url, '-H', 'x-team='])
+  await cli(['webhook', 'delete', 'moved', '-y'])
+  expect(stderr.match(/the header \S+ was removed/g)).toEqual(['the header authorization was removed'])
+})
+
 it('the help lists `webhook` and mentions `push` as its alias', async () => {
   const { stdout } = await cli(['--help'])
   expect(stdout).toMatch(/^ {2}webhook +manage webhooks[^()]*\(alias:\s+push\)/m)

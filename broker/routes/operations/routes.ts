@@ -58,8 +58,8 @@ export async function createRoute(context: RequestContext, broker: RouteOperatio
     const { image } = broker.view
     const existing = image.routes.get(name)
     if (existing !== undefined) {
-      if (existing.source === source && existing.target === target && isDeepStrictEqual(existing.filter, filter)) return false
-      throw invalidRequest(`route ${name} already exists with different settings`, 'ROUTE_ALREADY_EXISTS')
+      await checkIdentical(context, broker, existing, request)
+      return false
     }
     checkAllNodesSupport(image, 'routes')
     // The controller repeats this check atomically. Its error would name routes that the caller may not describe.
@@ -77,6 +77,25 @@ export async function createRoute(context: RequestContext, broker: RouteOperatio
   })
   await awaitApplied(broker, name)
   return isCreated
+}
+
+/** Throws unless the existing route does what the request asks for. */
+async function checkIdentical(
+  context: RequestContext,
+  broker: RouteOperationDeps,
+  existing: StoredRoute,
+  { name, source, target, filter, fromStart }: CreateRouteRequest,
+): Promise<void> {
+  if (existing.source !== source || existing.target !== target || !isDeepStrictEqual(existing.filter, filter))
+    throw invalidRequest(`route ${name} already exists with different settings`, 'ROUTE_ALREADY_EXISTS')
+  if (!fromStart || existing.isPartial !== true || broker.view.image.topics.get(source)?.topicId !== existing.sourceId) return
+  // A changed filter makes a route partial too, so compare its start with the records that the source still has.
+  const { ranges } = await sourceLogsOf(context, broker, source)
+  if (ranges.some(({ logStartOffset }, partition) => logStartOffset < (existing.startOffsets[partition] ?? 0)))
+    throw invalidRequest(
+      `route ${name} already exists, and has skipped the records that ${source} had at its creation: to copy them, pause the route and reset its group`,
+      'ROUTE_ALREADY_EXISTS',
+    )
 }
 
 /** Turns a loop that a concurrent request has caused into a conflict, so that the next attempt reports it with the caller's permissions. */

@@ -19,6 +19,7 @@ import { retryOnConflict } from '../../membership/retry-on-conflict.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { JobsDeps } from '../../queues/operations/jobs.ts'
 import { beginAtEnd, retryNow } from '../../queues/operations/jobs.ts'
+import { findQueue, type ResetQueuesDeps, resetQueue } from '../../queues/operations/reset-queues.ts'
 import { WEBHOOK_ADMIN_WORKER } from '../../queues/webhook-queues.ts'
 import type { Router } from '../../records/router.ts'
 import { checkGroupUnused, type GroupNameDeps, precheckGroup } from '../../routes/group-names.ts'
@@ -37,6 +38,7 @@ export type WebhookOperationDeps = { readonly lazyWebhooks: LazyCoordinator<Webh
 > &
   Pick<AccessServices, 'guard'> &
   GroupNameDeps &
+  ResetQueuesDeps &
   JobsDeps
 
 /** The webhook operations of another node. */
@@ -79,6 +81,8 @@ export interface CreateWebhookRequest {
   readonly secret: string
   /** If true, the topic's existing records are delivered too, not only new ones. */
   readonly fromStart: boolean
+  /** What to do if the group already has a queue on the topic, such as that of a deleted webhook. */
+  readonly existingQueue: 'continue' | 'reset' | 'refuse'
 }
 
 /** A change to a webhook's settings. Undefined fields keep their current values. */
@@ -95,6 +99,8 @@ export interface UpdateWebhookRequest {
   /** A new signing secret. If empty, the secret is unchanged. */
   readonly newSecret: string
   readonly takeOwnership?: boolean | undefined
+  /** Fails instead of discarding a header that `headers` does not name. */
+  readonly requireHeaders?: boolean | undefined
 }
 
 export interface CreatedWebhook {
@@ -119,7 +125,7 @@ export async function createWebhook(
   request: CreateWebhookRequest,
 ): Promise<CreatedWebhook> {
   broker.checkServing()
-  const { subscription: requested, secret, fromStart } = request
+  const { subscription: requested, secret } = request
   const { name, topic } = requested
   authorize(context.access, webhookPermissions(requested))
   validateGroupId(name)
@@ -139,8 +145,7 @@ export async function createWebhook(
       })
     }
     await checkGroupUnused(broker, 'webhook', name)
-    // Start the webhook's queue at the end of the log. If the group already has a queue on this topic, that queue keeps its position.
-    if (!fromStart) await beginAtEnd(context, broker, { topic, group: name, worker: WEBHOOK_ADMIN_WORKER })
+    await prepareQueue(context, broker, request)
     const created = {
       ...settings,
       secret: given ?? broker.runtime.random.bytes(SECRET_BYTES),
@@ -152,6 +157,18 @@ export async function createWebhook(
     await broker.controller.send('alterPush', { name, before: undefined, after: created }, context)
     return { subscription: redact(created), secret: formatSecret(created.secret) }
   })
+}
+
+/** Sets the position at which a new webhook starts. */
+async function prepareQueue(context: RequestContext, broker: WebhookOperationDeps, request: CreateWebhookRequest): Promise<void> {
+  const { subscription, fromStart, existingQueue } = request
+  const queue = { topic: subscription.topic, group: subscription.name }
+  if (existingQueue !== 'continue' && (await findQueue(context, broker, queue, [])).queues.length > 0) {
+    if (existingQueue === 'refuse')
+      throw invalidRequest(`group ${queue.group} already has a queue on topic ${queue.topic}`, 'NON_EMPTY_GROUP')
+    await resetQueue(context, broker, { ...queue, partitions: [], target: { kind: fromStart ? 'earliest' : 'latest' }, isDryRun: false })
+  }
+  if (!fromStart) await beginAtEnd(context, broker, { ...queue, worker: WEBHOOK_ADMIN_WORKER })
 }
 
 /** Validates a webhook without storing it. Reports which of its write-only settings differ from those of the existing webhook. */
@@ -350,6 +367,9 @@ function topicAlias(webhook: string): string {
 function updated(broker: WebhookOperationDeps, before: StoredSubscription, request: UpdateWebhookRequest): StoredSubscription {
   // Drop the stored headers if the URL's origin changes, because they may contain credentials for the old origin.
   const isNewOrigin = request.url !== undefined && URL.parse(request.url)?.origin !== URL.parse(before.url)?.origin
+  const discarded = isNewOrigin ? Object.keys(before.headers).filter((header) => !Object.hasOwn(request.headers, header)) : []
+  if (request.requireHeaders === true && discarded.length > 0)
+    throw invalidRequest(`a URL with another origin discards the headers ${discarded.join(', ')}: replace or remove each`)
   const headers = Object.entries({ ...(isNewOrigin ? {} : before.headers), ...request.headers }).filter(([, value]) => value !== '')
   const secret = request.newSecret === '' ? before.secret : parseSecret(request.newSecret)
   const formerUntilMs = broker.time.now() + FORMER_SECRET_MS

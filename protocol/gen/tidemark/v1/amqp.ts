@@ -53,7 +53,11 @@ export interface AmqpResource {
     | undefined;
   /** The message counts are unset if a node is unavailable. */
   ready?: number | undefined;
-  unacknowledged?: number | undefined;
+  unacknowledged?:
+    | number
+    | undefined;
+  /** The arguments for people to read, such as `x-match="all", since=timestamp(7)`. Set only on request. */
+  argumentsText?: string | undefined;
 }
 
 /** Selects the resources to list. */
@@ -64,6 +68,8 @@ export interface ListAmqpRequest {
     | undefined;
   /** Also counts the messages of the queues. */
   counts: boolean;
+  /** Also returns `arguments_text`. */
+  texts?: boolean | undefined;
 }
 
 /** The result of ListAmqp. */
@@ -129,6 +135,7 @@ function createBaseAmqpResource(): AmqpResource {
     consumers: undefined,
     ready: undefined,
     unacknowledged: undefined,
+    argumentsText: undefined,
   };
 }
 
@@ -184,6 +191,9 @@ export const AmqpResource: MessageFns<AmqpResource> = {
     }
     if (message.unacknowledged !== undefined) {
       writer.uint32(136).uint64(message.unacknowledged);
+    }
+    if (message.argumentsText !== undefined) {
+      writer.uint32(146).string(message.argumentsText);
     }
     return writer;
   },
@@ -337,6 +347,14 @@ export const AmqpResource: MessageFns<AmqpResource> = {
             message.unacknowledged = longToNumber(reader.uint64());
             continue;
           }
+          case 18: {
+            if (tag !== 146) {
+              break;
+            }
+
+            message.argumentsText = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -351,7 +369,7 @@ export const AmqpResource: MessageFns<AmqpResource> = {
 };
 
 function createBaseListAmqpRequest(): ListAmqpRequest {
-  return { vhost: undefined, counts: false };
+  return { vhost: undefined, counts: false, texts: undefined };
 }
 
 export const ListAmqpRequest: MessageFns<ListAmqpRequest> = {
@@ -361,6 +379,9 @@ export const ListAmqpRequest: MessageFns<ListAmqpRequest> = {
     }
     if (message.counts !== false) {
       writer.uint32(16).bool(message.counts);
+    }
+    if (message.texts !== undefined) {
+      writer.uint32(24).bool(message.texts);
     }
     return writer;
   },
@@ -392,6 +413,14 @@ export const ListAmqpRequest: MessageFns<ListAmqpRequest> = {
             }
 
             message.counts = reader.bool();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.texts = reader.bool();
             continue;
           }
         }

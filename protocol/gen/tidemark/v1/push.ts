@@ -9,6 +9,24 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/push.proto";
 
+/** What a new webhook does with an existing queue of its group. */
+export const ExistingQueue = {
+  /** CONTINUE - Delivers the queue's unfinished records. */
+  CONTINUE: 0,
+  /** RESET - Resets the queue, as if it were new. Requires `delete` on the group. */
+  RESET: 1,
+  /** REFUSE - Fails with NON_EMPTY_GROUP. */
+  REFUSE: 2,
+} as const;
+
+export type ExistingQueue = typeof ExistingQueue[keyof typeof ExistingQueue];
+
+export namespace ExistingQueue {
+  export type CONTINUE = typeof ExistingQueue.CONTINUE;
+  export type RESET = typeof ExistingQueue.RESET;
+  export type REFUSE = typeof ExistingQueue.REFUSE;
+}
+
 /** The settings of a webhook. */
 export interface PushSubscription {
   /** The name of the webhook. It is also the group id of the queue that tracks the webhook's deliveries. */
@@ -50,6 +68,8 @@ export interface CreateSubscriptionRequest {
   secret: string;
   /** Also deliver the existing records. If the group already has a queue on the topic, only its unfinished records are delivered. */
   fromStart: boolean;
+  /** Applies if the group already has a queue on the topic, as after a webhook was deleted. Default: CONTINUE. Version 0.4.0 ignores it. */
+  existingQueue?: ExistingQueue | undefined;
 }
 
 /** Returned when the webhook is durable. */
@@ -105,7 +125,11 @@ export interface UpdateSubscriptionRequest {
    * Makes the caller the owner. A change of the URL or the headers does so too, but fails without this field while another owner is deleted
    * or lacks a permission. Other changes keep the owner.
    */
-  takeOwnership?: boolean | undefined;
+  takeOwnership?:
+    | boolean
+    | undefined;
+  /** Fails if a different origin would discard a header that `headers` neither replaces nor removes. Version 0.4.0 ignores it. */
+  requireHeaders?: boolean | undefined;
 }
 
 export interface UpdateSubscriptionRequest_HeadersEntry {
@@ -426,7 +450,7 @@ export const PushSubscription_HeadersEntry: MessageFns<PushSubscription_HeadersE
 };
 
 function createBaseCreateSubscriptionRequest(): CreateSubscriptionRequest {
-  return { subscription: undefined, secret: "", fromStart: false };
+  return { subscription: undefined, secret: "", fromStart: false, existingQueue: undefined };
 }
 
 export const CreateSubscriptionRequest: MessageFns<CreateSubscriptionRequest> = {
@@ -439,6 +463,9 @@ export const CreateSubscriptionRequest: MessageFns<CreateSubscriptionRequest> = 
     }
     if (message.fromStart !== false) {
       writer.uint32(24).bool(message.fromStart);
+    }
+    if (message.existingQueue !== undefined) {
+      writer.uint32(32).int32(message.existingQueue);
     }
     return writer;
   },
@@ -478,6 +505,14 @@ export const CreateSubscriptionRequest: MessageFns<CreateSubscriptionRequest> = 
             }
 
             message.fromStart = reader.bool();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.existingQueue = reader.int32() as any;
             continue;
           }
         }
@@ -676,6 +711,7 @@ function createBaseUpdateSubscriptionRequest(): UpdateSubscriptionRequest {
     backoffMs: undefined,
     newSecret: "",
     takeOwnership: undefined,
+    requireHeaders: undefined,
   };
 }
 
@@ -710,6 +746,9 @@ export const UpdateSubscriptionRequest: MessageFns<UpdateSubscriptionRequest> = 
     }
     if (message.takeOwnership !== undefined) {
       writer.uint32(80).bool(message.takeOwnership);
+    }
+    if (message.requireHeaders !== undefined) {
+      writer.uint32(88).bool(message.requireHeaders);
     }
     return writer;
   },
@@ -808,6 +847,14 @@ export const UpdateSubscriptionRequest: MessageFns<UpdateSubscriptionRequest> = 
             }
 
             message.takeOwnership = reader.bool();
+            continue;
+          }
+          case 11: {
+            if (tag !== 88) {
+              break;
+            }
+
+            message.requireHeaders = reader.bool();
             continue;
           }
         }
