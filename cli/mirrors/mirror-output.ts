@@ -61,7 +61,10 @@ export async function printMirror(mirror: MirrorDescription, format: OutputForma
 
 export function partitionRow(mirror: MirrorDescription, progress: MirrorPartition): Row {
   const { topic, partition, state, endOffset, lag, lagMs, error } = progress
-  const row = { topic, partition, state, endOffset, lag: lag ?? 'unknown', lagTime: durationText(lagMs) }
+  if (state === 'promoted') return { topic, partition, state, endOffset }
+  // With an error, such as a pause, the lag is the last known one. A lag of 0 then says nothing about the source.
+  const known = lag === 0 && error !== undefined ? undefined : lag
+  const row = { topic, partition, state, endOffset, lag: known ?? 'unknown', lagTime: durationText(lagMs) }
   if (mirror.state === 'paused' && state === 'copying') return { ...row, state: 'paused' }
   return error === undefined ? row : { ...row, state: state === 'copying' ? 'retrying' : state, error }
 }
@@ -74,6 +77,7 @@ export function warnAbout({ name, warnings, partitions }: MirrorDescription): vo
 
 function summaryRow({ name, from, state: reported, lag, lagMs, remainingMs, partitions }: MirrorDescription): Row {
   const state = reported === 'running' && partitions.some(({ error }) => error !== undefined) ? 'retrying' : reported
+  if (state === 'promoted') return { name, from: from.brokers.join(','), state }
   const timeToCatchUp = remainingMs === undefined ? 'unknown' : durationText(remainingMs)
   return { name, from: from.brokers.join(','), state, lag: lag ?? 'unknown', lagTime: durationText(lagMs), timeToCatchUp }
 }

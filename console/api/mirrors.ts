@@ -14,7 +14,20 @@ export interface Verification {
 
 export async function loadMirror(name: string, signal: AbortSignal): Promise<Mirror> {
   // The node returns an error for an unknown name, so the list has an element.
-  return (await call('Mirrors', 'listMirrors', { name }, { signal })).mirrors[0] as Mirror
+  return (await loadMirrors(signal, name))[0] as Mirror
+}
+
+/** Loads the mirror `name`, or all mirrors. As in the command line, what fails to copy has the state `retrying`. */
+export async function loadMirrors(signal: AbortSignal, name = ''): Promise<readonly Mirror[]> {
+  return (await call('Mirrors', 'listMirrors', { name }, { signal })).mirrors.map((mirror) => {
+    const partitions = mirror.partitions.map((one) => {
+      if (one.state !== 'copying') return one
+      if (mirror.state === 'paused') return { ...one, state: 'paused', error: undefined }
+      return one.error ? { ...one, state: 'retrying' } : one
+    })
+    const isRetrying = mirror.state === 'running' && partitions.some(({ state }) => state === 'retrying')
+    return { ...mirror, state: isRetrying ? 'retrying' : mirror.state, partitions }
+  })
 }
 
 /** Compares each partition up to its current end, and yields the result so far after each page. */

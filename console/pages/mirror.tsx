@@ -3,12 +3,12 @@ import { useState } from 'preact/hooks'
 import { loadMirror, type Mirror } from '../api/mirrors.ts'
 import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
-import { count, numberOf, partitionList, span } from '../parts/format.ts'
+import { count, numberOf, partitionList } from '../parts/format.ts'
 import { Figure, Head, Loading, Problem } from '../parts/notices.tsx'
 import { hrefOf } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
 import { MIRROR_DIALOGS } from './mirror-dialogs.tsx'
-import { MirrorState, PROGRESS_COLUMNS, remainingText } from './mirrors.tsx'
+import { lagTimeText, MirrorState, mirrorLagText, PROGRESS_COLUMNS, remainingText } from './mirrors.tsx'
 import { lagText } from './routes.tsx'
 
 type Action = keyof typeof MIRROR_DIALOGS
@@ -24,26 +24,20 @@ const PARTITIONS: readonly Column<Mirror['partitions'][number]>[] = [
 
 const ACTIONS: Readonly<Record<string, readonly Action[]>> = {
   running: ['Pause', 'Verify', 'Promote'],
+  retrying: ['Pause', 'Verify', 'Promote'],
   paused: ['Resume', 'Verify', 'Promote'],
   blocked: ['Pause', 'Resume', 'Verify', 'Promote'],
   promoted: ['Verify'],
 }
 
 export function MirrorPage({ name }: { readonly name: string }) {
-  const { value: mirror, error, reload } = useLoaded((signal) => loadMirror(name, signal), [name], 2000)
+  const { value: mirror, error } = useLoaded((signal) => loadMirror(name, signal), [name], 2000)
   const { canChange } = usePermissions()
   const [action, setAction] = useState<Action>()
   const [notices, setNotices] = useState<readonly string[]>([])
   if (mirror === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const { state, settings, partitions, warnings } = mirror
   const ActionDialog = action && MIRROR_DIALOGS[action]
-  const done = (added: readonly string[] = []): void => {
-    setNotices([...notices, ...added])
-    reload()
-  }
-  const rows = partitions.map((one) =>
-    one.state === 'copying' && (state === 'paused' || one.error) ? { ...one, state: state === 'paused' ? state : 'retrying' } : one,
-  )
   return (
     <>
       <Head title={name}>
@@ -69,8 +63,8 @@ export function MirrorPage({ name }: { readonly name: string }) {
         <Figure label="State">
           <MirrorState state={state} />
         </Figure>
-        <Figure label="Lag">{lagText(mirror.lag)}</Figure>
-        <Figure label="Lag time">{span(mirror.lagMs)}</Figure>
+        <Figure label="Lag">{mirrorLagText(mirror)}</Figure>
+        <Figure label="Lag time">{lagTimeText(mirror)}</Figure>
         <Figure label="Time to catch up">{remainingText(mirror)}</Figure>
         <Figure label="Blocked partitions">{count(partitions.filter((one) => one.state === 'blocked').length)}</Figure>
       </dl>
@@ -84,8 +78,16 @@ export function MirrorPage({ name }: { readonly name: string }) {
         . Owner: {mirror.owner}.
       </p>
       <h2>Partitions</h2>
-      <Table label="Partitions" columns={PARTITIONS} rows={rows} keyOf={(one) => `${one.topic}-${one.partition}`} empty="No topics." />
-      {ActionDialog && <ActionDialog mirror={mirror} onDone={done} onClose={() => setAction(undefined)} />}
+      <Table
+        label="Partitions"
+        columns={PARTITIONS}
+        rows={partitions}
+        keyOf={(one) => `${one.topic}-${one.partition}`}
+        empty="No topics."
+      />
+      {ActionDialog && (
+        <ActionDialog mirror={mirror} onDone={(added = []) => setNotices([...notices, ...added])} onClose={() => setAction(undefined)} />
+      )}
     </>
   )
 }

@@ -1,8 +1,7 @@
 /** The list of mirrors, with their state and lag. */
-import { call } from '../api/call.ts'
-import type { Mirror } from '../api/mirrors.ts'
+import { loadMirrors, type Mirror } from '../api/mirrors.ts'
 import { useLoaded } from '../api/use-loaded.ts'
-import { numberOf, span } from '../parts/format.ts'
+import { count, numberOf, span } from '../parts/format.ts'
 import { Head, Loading, Problem, State, type Tone } from '../parts/notices.tsx'
 import { hrefOf } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
@@ -14,16 +13,30 @@ export function MirrorState({ state }: { readonly state: string }) {
   return <State tone={TONES[state] ?? 'bad'}>{state}</State>
 }
 
-export function remainingText({ lag, remainingMs }: Mirror): string {
-  if (remainingMs === undefined) return 'unknown'
+type Progress = Pick<Mirror, 'state' | 'lag' | 'lagMs'>
+
+/** Only a copy that is running knows the end of its source. A promoted one has no source. */
+export function mirrorLagText({ state, lag }: Progress): string {
+  if (state === 'promoted') return '–'
+  if (state === 'running' || state === 'copying') return lagText(lag)
+  return numberOf(lag) === 0 ? 'unknown' : `at least ${count(lag)}`
+}
+
+export function lagTimeText({ state, lagMs }: Progress): string {
+  return state === 'promoted' ? '–' : span(lagMs)
+}
+
+export function remainingText({ state, lag, remainingMs }: Mirror): string {
+  if (state === 'promoted') return '–'
+  if (state !== 'running' || remainingMs === undefined) return 'unknown'
   return numberOf(lag) === 0 ? 'caught up' : span(remainingMs)
 }
 
 /** The columns that mirrors and their partitions share. */
-export const PROGRESS_COLUMNS: readonly Column<Pick<Mirror, 'state' | 'lag' | 'lagMs'>>[] = [
+export const PROGRESS_COLUMNS: readonly Column<Progress>[] = [
   { title: 'State', value: ({ state }) => state, cell: ({ state }) => <MirrorState state={state} /> },
-  { title: 'Lag', isNumber: true, value: ({ lag }) => numberOf(lag), cell: ({ lag }) => lagText(lag) },
-  { title: 'Lag time', isNumber: true, value: ({ lagMs }) => numberOf(lagMs), cell: ({ lagMs }) => span(lagMs) },
+  { title: 'Lag', isNumber: true, value: ({ lag }) => numberOf(lag), cell: mirrorLagText },
+  { title: 'Lag time', isNumber: true, value: ({ lagMs }) => numberOf(lagMs), cell: lagTimeText },
 ]
 
 const COLUMNS: readonly Column<Mirror>[] = [
@@ -35,7 +48,7 @@ const COLUMNS: readonly Column<Mirror>[] = [
 ]
 
 export function MirrorsPage() {
-  const { value, error } = useLoaded((signal) => call('Mirrors', 'listMirrors', {}, { signal }), [])
+  const { value, error } = useLoaded((signal) => loadMirrors(signal), [])
   return (
     <>
       <Head title="Mirrors" />
@@ -46,7 +59,7 @@ export function MirrorsPage() {
         <Table
           label="Mirrors"
           columns={COLUMNS}
-          rows={value.mirrors}
+          rows={value}
           keyOf={({ name }) => name}
           empty="No mirrors yet. To copy topics from another cluster, run “tidemark mirror create”."
         />
