@@ -4,11 +4,11 @@ import type { AmqpResource } from '../../protocol/gen/tidemark/v1/amqp.ts'
 import { call, type Json } from '../api/call.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { Choice, TextArea, TextField } from '../parts/field.tsx'
+import { plural } from '../parts/format.ts'
 
 export type Resource = Json<AmqpResource>
 
 interface Events {
-  readonly onDone: () => void
   readonly onClose: () => void
 }
 
@@ -30,18 +30,19 @@ const DELETION_EFFECTS: Readonly<Record<string, string>> = {
   binding: 'Messages that match no other binding become unroutable.',
 }
 
-export function titleOf({ kind, name, source, destination, routingKey }: Resource): string {
-  return `${kind} ${name ?? `from ${source} to ${destination}${routingKey && ` with the key ${routingKey}`}`}`
+export function titleOf({ kind, name, source, destinationType, destination, routingKey, argumentsText }: Resource): string {
+  if (name !== undefined) return `${kind} ${name}`
+  const key = routingKey ? `the key ${routingKey}` : 'an empty key'
+  return `binding from ${source} to ${destinationType} ${destination} with ${key}${argumentsText ? ` and the arguments ${argumentsText}` : ''}`
 }
 
-export function DeclareResource({ kind, onDone, onClose }: Events & { readonly kind: string }) {
+export function DeclareResource({ kind, onClose }: Events & { readonly kind: string }) {
   const [fields, setFields] = useState(DEFAULTS)
   const field = (key: keyof typeof DEFAULTS) => ({
     value: fields[key],
     onValue: (value: string) => setFields((last) => ({ ...last, [key]: value })),
   })
-  const declare = () =>
-    call('Amqp', 'declareAmqp', { resource: { ...fields, kind, arguments: fields.arguments.trim() || '{}' } }).then(onDone)
+  const declare = () => call('Amqp', 'declareAmqp', { resource: { ...fields, kind, arguments: fields.arguments.trim() || '{}' } })
   const required = [fields.vhost, ...(kind === 'binding' ? [fields.source, fields.destination] : [fields.name])]
   return (
     <Dialog title={`New ${kind}`} action="Declare" onAction={declare} onClose={onClose} isDisabled={required.includes('')}>
@@ -69,9 +70,10 @@ export function DeclareResource({ kind, onDone, onClose }: Events & { readonly k
   )
 }
 
-export function DeleteResource({ resource, onDone, onClose }: Events & { readonly resource: Resource }) {
-  const { kind, name, vhost } = resource
-  const remove = () => call('Amqp', 'deleteAmqp', { resource }).then(onDone)
+export function DeleteResource({ resource, onClose }: Events & { readonly resource: Resource }) {
+  const { kind, name, vhost, ready, consumers } = resource
+  // A queue that is shown as empty or unused is deleted only if it still is.
+  const remove = () => call('Amqp', 'deleteAmqp', { resource, ifEmpty: Number(ready) === 0, ifUnused: Number(consumers) === 0 })
   return (
     <Dialog
       title={`Delete ${kind}`}
@@ -84,6 +86,12 @@ export function DeleteResource({ resource, onDone, onClose }: Events & { readonl
       <p>
         This deletes the {titleOf(resource)} in the virtual host <b>{vhost}</b>. {DELETION_EFFECTS[kind]}
       </p>
+      {kind === 'queue' && (
+        <p>
+          It has {ready === undefined ? 'an unknown number of messages' : plural(Number(ready), 'ready message')} and{' '}
+          {plural(Number(consumers), 'consumer')}.
+        </p>
+      )}
     </Dialog>
   )
 }

@@ -56,7 +56,7 @@ export function ExchangesPage({ route }: { readonly route: Route }) {
   const kind = tab === 'queue' || tab === 'binding' ? tab : 'exchange'
   const searchText = route.query.get('q') ?? ''
   const counts = kind === 'queue'
-  const { value, error, reload } = useLoaded((signal) => call('Amqp', 'listAmqp', { counts }, { signal }), [counts])
+  const { value, error } = useLoaded((signal) => call('Amqp', 'listAmqp', { counts, texts: true }, { signal }), [counts])
   const { canChange } = usePermissions()
   const [isCreating, setCreating] = useState(false)
   const [deleted, setDeleted] = useState<Resource>()
@@ -95,8 +95,8 @@ export function ExchangesPage({ route }: { readonly route: Route }) {
           empty={searchText === '' ? `No ${kind}s yet. AMQP clients usually declare their own.` : `No ${kind} matches “${searchText}”.`}
         />
       )}
-      {isCreating && <DeclareResource kind={kind} onDone={reload} onClose={() => setCreating(false)} />}
-      {deleted !== undefined && <DeleteResource resource={deleted} onDone={reload} onClose={() => setDeleted(undefined)} />}
+      {isCreating && <DeclareResource kind={kind} onClose={() => setCreating(false)} />}
+      {deleted !== undefined && <DeleteResource resource={deleted} onClose={() => setDeleted(undefined)} />}
     </>
   )
 }
@@ -105,10 +105,9 @@ function namesOf({ vhost, name, source, destination, routingKey }: Resource): (s
   return [vhost, name, source, destination, routingKey]
 }
 
-function settingsOf({ exclusive, durable, autoDelete, internal, arguments: json = '{}' }: Resource): string {
+function settingsOf({ exclusive, durable, autoDelete, internal, argumentsText }: Resource): string {
   const flags = [exclusive ? 'exclusive' : durable === false && 'transient', autoDelete && 'auto-delete', internal && 'internal']
-  const pairs = Object.entries(JSON.parse(json)).map(([name, value]) => `${name}=${JSON.stringify(value)}`)
-  return [...flags.filter(Boolean), ...pairs].join(', ')
+  return [...flags, argumentsText].filter(Boolean).join(', ')
 }
 
 function textColumn(title: string, value: (resource: Resource) => string | undefined, isWide = false): Column<Resource> {

@@ -11,14 +11,16 @@ import { useRecordFields } from '../parts/record-fields.tsx'
 /** The browser's time zone. */
 const ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone
 
-export function NewSchedule({ onClose, onDone }: { readonly onClose: () => void; readonly onDone: () => void }) {
+export function NewSchedule({ onClose }: { readonly onClose: () => void }) {
   const [name, setName] = useState('')
   const [topic, setTopic] = useState('')
   const [cron, setCron] = useState('0 3 * * *')
   const [zone, setZone] = useState(ZONE)
   const { fields, hasWarning, submit } = useRecordFields(topic, 4)
   const create = (): Promise<unknown> =>
-    submit((record) => call('Schedules', 'createSchedule', { schedule: { name, topic, cron, zone, record } }).then(onDone))
+    submit(async (record) => {
+      await call('Schedules', 'createSchedule', { schedule: { name, topic, cron, zone, record } })
+    })
   return (
     <Dialog
       title="New schedule"

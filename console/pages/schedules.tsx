@@ -11,6 +11,7 @@ import { Loading, Problem, State } from '../parts/notices.tsx'
 import { hrefOf } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
 import { NewSchedule } from './new-schedule.tsx'
+import { ScheduleRecord } from './schedule-record.tsx'
 
 type Schedule = Json<StoredSchedule>
 
@@ -38,6 +39,18 @@ const COLUMNS: readonly Column<Schedule>[] = [
   { title: 'Owner', value: ({ owner }) => owner, cell: ({ owner }) => owner || <State tone="warn">no owner</State> },
 ]
 
+function recordColumn(show: (name: string) => void): Column<Schedule> {
+  return {
+    title: 'Record',
+    value: () => undefined,
+    cell: ({ name }) => (
+      <button type="button" class="small" onClick={() => show(name)}>
+        Show
+      </button>
+    ),
+  }
+}
+
 type Change = 'run' | 'pause' | 'resume' | 'adopt' | 'delete'
 
 /** The API action, button label and dialog text of each change. */
@@ -61,25 +74,36 @@ const CHANGES: Readonly<Record<Change, { readonly action: string; readonly label
   },
 }
 
-export function Schedules({ searchText }: { readonly searchText: string }) {
-  const { value, error, reload } = useLoaded((signal) => call('Schedules', 'listSchedules', {}, { signal }), [])
-  const { canChange } = usePermissions()
-  const [isCreating, setCreating] = useState(false)
-  const [selection, setSelection] = useState<{ readonly schedule: Schedule; readonly change: Change }>()
-  if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
-  const buttons: Column<Schedule> = {
+interface Selection {
+  readonly schedule: Schedule
+  readonly change: Change
+}
+
+function actionColumn(select: (selection: Selection) => void): Column<Schedule> {
+  return {
     title: 'Actions',
     isProse: true,
     value: () => undefined,
     cell: (schedule) =>
       (['run', schedule.paused ? 'resume' : 'pause', 'adopt', 'delete'] as const).map((change) => (
         <>
-          <button type="button" class="small" onClick={() => setSelection({ schedule, change })}>
+          <button type="button" class="small" onClick={() => select({ schedule, change })}>
             {CHANGES[change].label} …
           </button>{' '}
         </>
       )),
   }
+}
+
+export function Schedules({ searchText }: { readonly searchText: string }) {
+  const { value, error } = useLoaded((signal) => call('Schedules', 'listSchedules', {}, { signal }), [])
+  const { canChange } = usePermissions()
+  const [isCreating, setCreating] = useState(false)
+  const [selection, setSelection] = useState<Selection>()
+  const [shownName, setShownName] = useState<string>()
+  if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
+  const shown = value.schedules.find(({ name }) => name === shownName)
+  const buttons = actionColumn(setSelection)
   const mayChange = canChange('write', 'topic')
   return (
     <>
@@ -103,32 +127,27 @@ export function Schedules({ searchText }: { readonly searchText: string }) {
       )}
       <Table
         label="Schedules"
-        columns={mayChange ? [...COLUMNS, buttons] : COLUMNS}
+        columns={[...COLUMNS, recordColumn(setShownName), ...(mayChange ? [buttons] : [])]}
         rows={value.schedules.filter(({ name, topic }) => matches(`${name} ${topic}`, searchText))}
         keyOf={({ name }) => name}
         empty={searchText === '' ? 'No schedules yet.' : `No schedule matches “${searchText}”.`}
       />
-      {isCreating && <NewSchedule onClose={() => setCreating(false)} onDone={reload} />}
-      {selection !== undefined && <ChangeDialog {...selection} onClose={() => setSelection(undefined)} onDone={reload} />}
+      {shown !== undefined && <ScheduleRecord schedule={shown} onClose={() => setShownName(undefined)} />}
+      {isCreating && <NewSchedule onClose={() => setCreating(false)} />}
+      {selection !== undefined && <ChangeDialog {...selection} onClose={() => setSelection(undefined)} />}
     </>
   )
 }
 
-interface ChangeProps {
-  readonly schedule: Schedule
-  readonly change: Change
+interface ChangeProps extends Selection {
   readonly onClose: () => void
-  readonly onDone: () => void
 }
 
-function ChangeDialog({ schedule: { name }, change, onClose, onDone }: ChangeProps) {
+function ChangeDialog({ schedule: { name }, change, onClose }: ChangeProps) {
   const { action, label, text } = CHANGES[change]
   // One idempotency key per dialog, so that submitting twice applies the change once.
   const [changeId] = useState(() => Math.floor(Math.random() * Number.MAX_SAFE_INTEGER))
-  const run = async (): Promise<void> => {
-    await call('Schedules', 'changeSchedule', { name, action, changeId })
-    onDone()
-  }
+  const run = () => call('Schedules', 'changeSchedule', { name, action, changeId })
   const isDelete = change === 'delete'
   return (
     <Dialog

@@ -6,6 +6,7 @@ import { visibleTo } from '../../access/topic-visibility.ts'
 import type { AmqpResource, ListAmqpRequest, ListAmqpResponse, StoredBinding, StoredExchange, StoredQueue } from '../admin-types.ts'
 import { argumentsOf } from '../fields.ts'
 import { virtualHostOf } from '../names.ts'
+import { argumentText } from './argument-text.ts'
 import type { CountDeps } from './count-messages.ts'
 import { formatArguments } from './json-arguments.ts'
 
@@ -19,7 +20,7 @@ export async function listTopology({ access }: RequestContext, broker: CountDeps
   const stored = [...image.topology.queues.values()].filter((queue) => isListed(queue) && findQueue(image, queue.resource) !== undefined)
   const counts = request.counts && stored.length > 0 ? await (await import('./count-messages.ts')).countMessages(broker, stored) : undefined
   const queues = stored.map((queue) => ({
-    ...describe('queue', queue),
+    ...describe('queue', queue, request),
     topic: queue.node === undefined ? queue.resource : undefined,
     exclusive: queue.session !== '',
     consumers: consumersOf(image, queue.resource).length,
@@ -28,21 +29,21 @@ export async function listTopology({ access }: RequestContext, broker: CountDeps
   }))
   const exchanges = [...image.topology.exchanges.values()]
     .filter(isListed)
-    .map((exchange) => ({ ...describe('exchange', exchange), type: exchange.type, internal: exchange.internal }))
+    .map((exchange) => ({ ...describe('exchange', exchange, request), type: exchange.type, internal: exchange.internal }))
   const bindings = [...image.topology.bindingsFrom.values()]
     .flatMap((group) => [...group.values()])
     .filter(({ source, destination }) => isVisible(source) && isVisible(destination))
-    .flatMap((binding) => describeBinding(image, binding) ?? [])
+    .flatMap((binding) => describeBinding(image, binding, request) ?? [])
     .filter(({ vhost }) => isSelected(vhost))
   return { resources: [exchanges, queues, bindings].flatMap(sorted) }
 }
 
-function describe(kind: string, stored: StoredExchange | StoredQueue): AmqpResource {
+function describe(kind: string, stored: StoredExchange | StoredQueue, request: ListAmqpRequest): AmqpResource {
   const { virtualHost: vhost, name, durable, autoDelete } = stored
-  return { kind, vhost, name, durable, autoDelete, arguments: formatArguments(argumentsOf(stored)) }
+  return { kind, vhost, name, durable, autoDelete, ...describeArguments(stored, request) }
 }
 
-function describeBinding(image: MetadataImage, binding: StoredBinding): AmqpResource | undefined {
+function describeBinding(image: MetadataImage, binding: StoredBinding, request: ListAmqpRequest): AmqpResource | undefined {
   const source = findExchange(image, binding.source)
   const destination = (binding.toExchange ? findExchange : findQueue)(image, binding.destination)
   if (source === undefined || destination === undefined) return undefined
@@ -53,8 +54,13 @@ function describeBinding(image: MetadataImage, binding: StoredBinding): AmqpReso
     destination: destination.name,
     destinationType: binding.toExchange ? 'exchange' : 'queue',
     routingKey: binding.routingKey,
-    arguments: formatArguments(argumentsOf(binding)),
+    ...describeArguments(binding, request),
   }
+}
+
+function describeArguments(stored: { readonly arguments: Buffer }, { texts }: ListAmqpRequest): Partial<AmqpResource> {
+  const table = argumentsOf(stored)
+  return { arguments: formatArguments(table), ...(texts === true && { argumentsText: argumentText(table) }) }
 }
 
 /** Also merges the bindings that differ only in the width of an integer. */
