@@ -1,5 +1,5 @@
 /** The dialogs that pause, resume, verify and promote a mirror. */
-import { useEffect, useState } from 'preact/hooks'
+import { useState } from 'preact/hooks'
 import { call } from '../api/call.ts'
 import { type Mirror, type Verification, verifyMirror } from '../api/mirrors.ts'
 import { Dialog } from '../parts/dialog.tsx'
@@ -10,14 +10,14 @@ import { Problem } from '../parts/notices.tsx'
 interface Props {
   readonly mirror: Mirror
   /** Receives the warnings that the page must show. */
-  readonly onDone: (warnings?: readonly string[]) => void
+  readonly onDone: (warnings: readonly string[]) => void
   readonly onClose: () => void
 }
 
 export const MIRROR_DIALOGS = { Pause, Resume, Verify, Promote }
 
-function Pause({ mirror: { name }, onDone, onClose }: Props) {
-  const pause = () => call('Mirrors', 'pauseMirror', { name }).then(() => onDone())
+function Pause({ mirror: { name }, onClose }: Props) {
+  const pause = () => call('Mirrors', 'pauseMirror', { name })
   return (
     <Dialog title={`Pause ${name}`} action="Pause" onAction={pause} onClose={onClose}>
       <p>Nothing is copied until the mirror is resumed. If the source deletes uncopied records meanwhile, their partitions are blocked.</p>
@@ -25,13 +25,13 @@ function Pause({ mirror: { name }, onDone, onClose }: Props) {
   )
 }
 
-function Resume({ mirror: { name, partitions }, onDone, onClose }: Props) {
+function Resume({ mirror: { name, partitions }, onClose }: Props) {
   // The page refreshes the partitions, but the list must not change while the user decides.
   const [gaps] = useState(() =>
     partitions.filter(({ isSkippable }) => isSkippable).map(({ topic, partition, error = '' }) => ({ topic, partition, error })),
   )
   const [skipMissing, setSkipMissing] = useState(false)
-  const resume = () => call('Mirrors', 'resumeMirror', { name, gaps: skipMissing ? gaps : [] }).then(() => onDone())
+  const resume = () => call('Mirrors', 'resumeMirror', { name, gaps: skipMissing ? gaps : [] })
   return (
     <Dialog title={`Resume ${name}`} action="Resume" onAction={resume} onClose={onClose} isDangerous={skipMissing}>
       <p>The mirror continues after the last copied records.</p>
@@ -57,24 +57,22 @@ function Resume({ mirror: { name, partitions }, onDone, onClose }: Props) {
 function Verify({ mirror: { name }, onClose }: Props) {
   const [result, setResult] = useState<Verification>()
   const [error, setError] = useState<Error>()
-  const [abort] = useState(() => new AbortController())
-  useEffect(() => () => abort.abort(), [])
   const { comparedBytes, differences = [], groupDifferences } = result ?? {}
   const isFinished = groupDifferences !== undefined
-  const verify = async (): Promise<boolean> => {
+  const verify = async (stop: AbortSignal): Promise<boolean> => {
     if (isFinished) return true
     setError(undefined)
     try {
-      for await (const progress of verifyMirror(name, abort.signal)) setResult(progress)
+      for await (const progress of verifyMirror(name, stop)) setResult(progress)
     } catch (problem) {
-      setError(problem as Error)
+      if (!stop.aborted) setError(problem as Error)
     }
     return false
   }
   const verdict = differences.length === 0 ? 'The copied records match.' : 'The copy differs from the source.'
   return (
-    <Dialog title={`Verify ${name}`} action={isFinished ? 'Close' : 'Verify'} onAction={verify} onClose={onClose}>
-      <p>The nodes read all copied records from the source again, and compare them. Closing this dialog stops the comparison.</p>
+    <Dialog title={`Verify ${name}`} action={isFinished ? 'Close' : 'Verify'} onAction={verify} onClose={onClose} isStoppable>
+      <p>The nodes read all copied records from the source again, and compare them.</p>
       <p role="status">{result && `Compared ${bytes(comparedBytes)}${isFinished ? `. ${verdict}` : ' so far …'}`}</p>
       {differences.map((text) => (
         <p key={text} class="notice bad">
@@ -94,7 +92,11 @@ function Promote({ mirror: { name, partitions }, onDone, onClose }: Props) {
   const [force, setForce] = useState(false)
   const pending = partitions.filter(({ state }) => state !== 'promoted')
   const selected = pending.filter((one) => topic === '' || one.topic === topic)
-  const lag = selected.reduce((sum, one) => sum + Number(one.lag), 0)
+  const lag = selected.reduce((sum, one) => sum + numberOf(one.lag), 0)
+  const isCurrent = selected.every((one) => one.state === 'copying' && one.lag !== undefined)
+  const knownLag = isCurrent
+    ? `was ${plural(lag, 'record')} at the last fetch`
+    : `is unknown${lag > 0 ? `, but at least ${plural(lag, 'record')}` : ''}`
   const lagMs = selected.reduce((max, one) => Math.max(max, numberOf(one.lagMs)), 0)
   const promote = async (): Promise<void> => {
     const { partitions: ends } = await call('Mirrors', 'promoteMirror', { name, ...(topic !== '' && { topics: [topic] }), force })
@@ -113,9 +115,8 @@ function Promote({ mirror: { name, partitions }, onDone, onClose }: Props) {
       </label>
       {force && (
         <p class="notice bad">
-          Records that were not copied are lost, and new records reuse their offsets. The lag is{' '}
-          {Number.isNaN(lag) ? 'unknown' : `at least ${plural(lag, 'record')}`}, and the lag time {span(lagMs)}. Open transactions are
-          aborted, and groups can process records again.
+          Records that were not copied are lost, and new records reuse their offsets. The lag {knownLag}, and the lag time is {span(lagMs)}.
+          Open transactions are aborted, and groups can process records again.
         </p>
       )}
     </Dialog>

@@ -12,6 +12,7 @@ import {
   withoutUnknown,
 } from '../arguments.ts'
 import { argumentsOf, storedArguments } from '../fields.ts'
+import { bindingText } from '../operations/argument-text.ts'
 import { textOf } from '../operations/text-fields.ts'
 import { resourceOf } from '../names.ts'
 import { ExchangeError } from '../operations/exchange-error.ts'
@@ -78,7 +79,7 @@ export async function changeBinding(scope: Scope, binding: BindingDeclaration, a
     if (exists) await topology.awaitStaleLeases(entry)
     return
   }
-  const change = { action, type: 'exchange', name: source, details: `${binding.destinationType} ${destination}` }
+  const change = { action, type: 'exchange', name: source, details: bindingText({ ...binding, destination }) }
   await scope.audit(change, () => (exists ? topology.remove(entry) : topology.add(entry)))
 }
 
