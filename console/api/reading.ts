@@ -25,6 +25,8 @@ export interface ReadingOptions {
 }
 
 const CHUNK_OFFSETS = 100
+/** Without a filter, chunks grow as the list goes on, until all partitions together buffer this many offsets. */
+const BUFFERED_OFFSETS_MAX = 2000
 /** With a filter, chunks grow while few records match. These limits bound a chunk in which every record matches. */
 const FILTERED_CHUNK_OFFSETS_MAX = 10_000
 const FILTERED_CHUNK_BYTES_MAX = 8 * 1024 * 1024
@@ -116,6 +118,11 @@ export class Reading {
       const chunk = this.#filter.length === 0 ? this.#read(source.partition, from, to) : this.#scan(source, from, to)
       const messages = await chunk.catch((error: unknown) => this.#skipDeleted(source, from, error))
       if (messages === undefined) continue
+      if (this.#filter.length === 0)
+        source.chunkOffsets = Math.max(
+          CHUNK_OFFSETS,
+          Math.min(source.chunkOffsets * 2, Math.floor(BUFFERED_OFFSETS_MAX / this.#sources.length)),
+        )
       if (this.#isBackwards) source.to = from
       else source.from = to
       source.buffered = this.#isBackwards ? messages.toReversed() : messages
