@@ -3,6 +3,7 @@
  * record. Flipped bits in segments are covered by separate scenarios.
  */
 import { minInsyncOf } from '../../controller/metadata/lookup.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
 import type { SimClient, SimCluster } from './cluster.ts'
 import { loseRecords } from './data-loss.ts'
 import type { SimDisk } from './disk.ts'
@@ -180,12 +181,15 @@ export class Faults {
   stop(node: SimNode): void {
     if (!node.isUp) return
     this.cluster.trace.say(`n${node.nodeId}`, 'STOPPING')
+    const { life } = node
     const stopped = (): void => {
       if (this.#isRecoveryPhase && !isAlive(node)) this.start(node)
     }
     node.stop().then(stopped, (error: unknown) => {
-      // A node must report a disk that fails during its shutdown.
-      if (this.#failingDisks.has(node.disk) && reasonOf(error).includes('EIO')) stopped()
+      // A node must report a disk that fails during its shutdown, or that has no space for its last writes.
+      const isFull = TidemarkError.is(error) && error.code === 'DISK_FULL'
+      if (isFull && node.life === life) node.kill()
+      if (isFull || (this.#failingDisks.has(node.disk) && reasonOf(error).includes('EIO'))) stopped()
       else this.cluster.oracles.broke(`n${node.nodeId} did not stop in order: ${reasonOf(error)}`)
     })
   }
