@@ -143,7 +143,8 @@ export class Queues {
     )
     session.close()
     const bytes = received.values().reduce((sum, record) => sum + (record.bytes ?? 0), 0)
-    if (bytes > 256 * 1024) this.#verdict.count(`${queue === this.#limited ? 'limited' : 'other'} backlogs above 256 KiB`)
+    const hasLimit = queue === this.#limited && this.#world.has('length limits')
+    if (bytes > 256 * 1024) this.#verdict.count(`backlogs above 256 KiB${hasLimit ? ' with a length limit' : ''}`)
     if (isDiskFull) this.#verdict.count('messages consumed on full disks', received.size)
     return received.size
   }
