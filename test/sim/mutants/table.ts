@@ -15,6 +15,7 @@ import { SCENARIO_MUTANTS } from './scenario-table.ts'
 import { JOB_MUTANTS } from './job-table.ts'
 import { EXCHANGE_MUTANTS } from './exchange-table.ts'
 import { MIRROR_MUTANTS } from './mirror-table.ts'
+import { MIXED_MUTANTS } from './mixed-table.ts'
 import { ROUTE_MUTANTS } from './route-table.ts'
 import { SCHEDULE_MUTANTS } from './schedule-table.ts'
 import { TRANSACTION_MUTANTS } from './transaction-table.ts'
@@ -362,6 +363,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...TRANSACTION_MUTANTS,
   ...ROUTE_MUTANTS,
   ...MIRROR_MUTANTS,
+  ...MIXED_MUTANTS,
   ...EXCHANGE_MUTANTS,
   ...JOB_MUTANTS,
   ...ARCHIVE_MUTANTS,
