@@ -31,7 +31,8 @@ export class AmqpClients {
     this.#chance = streamOf(cluster.seed, 'amqp')
     cluster.oracles.also(() => {
       const { image } = cluster
-      for (const session of this.sessions) session.wasFenced ||= !isRunning(image, session.node)
+      for (const session of this.sessions)
+        session.wasFenced ||= !isRunning(image, session.node) || image.nodes.get(session.node.nodeId)?.degradation?.cause === 'broken-link'
     })
   }
 

@@ -29,7 +29,7 @@ export class SimSession {
   isOpen = true
   /** The error that has ended the session. */
   error: ExchangeError | undefined
-  /** The cluster has fenced the node, which may not know that yet. */
+  /** The cluster has fenced the node or demoted it for a broken link. That ends its sessions, but the node may not know that yet. */
   wasFenced = false
   readonly #process: SimProcess
   readonly #session: Session
