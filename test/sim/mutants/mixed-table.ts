@@ -8,8 +8,8 @@ export const MIXED_MUTANTS: readonly Mutant[] = [
     id: 'FC01',
     what: 'a length limit counts the markers and the aborted records of a backlog',
     file: 'broker/exchanges/stores/message-counter.ts',
-    find: 'while (index.upTo < endOffset && !(',
-    replace: 'while (false && !(',
+    find: 'if (isFarFromLimit && isContiguous && filter.length === 0) return',
+    replace: 'if (true) return',
     tests: SIMULATION,
   },
   {
@@ -22,10 +22,10 @@ export const MIXED_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'FC03',
-    what: 'a mirror reads the records of a restored cluster without their outcomes',
+    what: 'a mirror of a restored cluster gets its aborted transactions as committed',
     file: 'broker/records/operations/fetch.ts',
-    find: 'offset < restoredBelow(partition) ?',
-    replace: 'false ?',
+    find: '.then(withOutcomesApplied)',
+    replace: '.then(({ batches }) => withOutcomesApplied({ batches, aborted: [] }))',
     tests: SIMULATION,
   },
   {
