@@ -376,6 +376,7 @@ function completed(call: string, partial: object): object {
     jobs,
     letters,
     log,
+    previews,
     push,
     queues,
     quotas,
