@@ -113,7 +113,7 @@ describe('queue', () => {
     ])
     expect((await cli(['group', 'pause', 'lookers'])).stderr).toBe('lookers is paused; to resume it, run: tidemark group resume lookers\n')
     expect(await json('queue', 'stats', topic, '-g', 'lookers')).toMatchObject([{ ready: 2, paused: true }])
-    expect((await cli(['queue', 'list'])).stdout).toMatch(/ paused\n[^]*^looked-at +lookers .* yes$/m)
+    expect((await cli(['queue', 'list'])).stdout).toMatch(/ paused\b[^]*^looked-at +lookers .* yes\b/m)
     expect(await cli(['queue', 'purge', topic, '-g', 'lookers'])).toMatchObject({
       code: 2,
       stderr: expect.stringContaining('--yes') as unknown,

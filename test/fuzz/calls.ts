@@ -15,6 +15,7 @@ import { QuotasService } from '../../protocol/gen/tidemark/v1/quotas.ts'
 import { QueueCoordinatorService } from '../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import { QueuesService } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { QuorumService } from '../../protocol/gen/tidemark/v1/quorum.ts'
+import { PreviewsService } from '../../protocol/gen/tidemark/v1/previews.ts'
 import { PushService } from '../../protocol/gen/tidemark/v1/push.ts'
 import { RouteCoordinatorService } from '../../protocol/gen/tidemark/v1/route_coordinator.ts'
 import { RoutesService } from '../../protocol/gen/tidemark/v1/routes.ts'
@@ -64,6 +65,7 @@ const CODECS = new Map(
     JobsService,
     DeadLettersService,
     RedriveService,
+    PreviewsService,
     PushService,
     RoutesService,
     BacklogsService,

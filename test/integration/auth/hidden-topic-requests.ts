@@ -9,6 +9,7 @@ import * as letters from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import * as groups from '../../../protocol/gen/tidemark/v1/groups.ts'
 import * as jobs from '../../../protocol/gen/tidemark/v1/jobs.ts'
 import * as log from '../../../protocol/gen/tidemark/v1/log.ts'
+import * as previews from '../../../protocol/gen/tidemark/v1/previews.ts'
 import * as push from '../../../protocol/gen/tidemark/v1/push.ts'
 import * as queues from '../../../protocol/gen/tidemark/v1/queues.ts'
 import * as quotas from '../../../protocol/gen/tidemark/v1/quotas.ts'
@@ -43,6 +44,7 @@ const CONTRACT: Readonly<Record<string, unknown>> = {
   ...letters,
   ...log,
   ...jobs,
+  ...previews,
   ...push,
   ...queues,
   ...quotas,
