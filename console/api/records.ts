@@ -1,6 +1,7 @@
 /** Reads and writes records through the HTTP API, and converts them to the messages that the console displays. */
 import type { SchemaType } from '../../schemas/format.ts'
 import { httpRequest, call, checked } from './call.ts'
+import { isOutOfRange } from './failures.ts'
 
 /** A key, a value or a header. */
 export interface Content {
@@ -24,9 +25,16 @@ export function isDecoded({ schema }: Content): boolean {
   return schema?.type !== undefined
 }
 
-export interface Message {
+export interface Place {
   readonly partition: number
   readonly offset: number
+}
+
+export function idOf({ partition, offset }: Place): string {
+  return `${partition}:${offset}`
+}
+
+export interface Message extends Place {
   readonly timestampMs: number
   readonly key: Content
   /** The record's value, which may be truncated. `valueBytes` is its full size. */
@@ -101,8 +109,23 @@ export async function readRecords(
   return (await readPage(topic, isRaw ? { ...query, decode: 'false' } : query, signal)).messages
 }
 
+/** Reads the message at exactly this offset. Undefined if there is none, as after retention or compaction. */
+export async function readMessage(
+  topic: string,
+  { partition, offset, valueBytes, isRaw = false }: Place & Pick<ReadRange, 'valueBytes' | 'isRaw'>,
+  signal: AbortSignal,
+): Promise<Message | undefined> {
+  try {
+    const [message] = await readRecords(topic, { partition, from: offset, limit: 1, valueBytes, isRaw }, signal)
+    return message?.offset === offset ? message : undefined
+  } catch (error) {
+    if (isOutOfRange(error)) return undefined
+    throw error
+  }
+}
+
 /** Downloads the complete value as raw bytes, without decoding it. */
-export async function valueOf(topic: string, { partition, offset }: Pick<Message, 'partition' | 'offset'>): Promise<Blob> {
+export async function valueOf(topic: string, { partition, offset }: Place): Promise<Blob> {
   const response = await httpRequest(`${recordsOf(topic)}?partition=${partition}&from=${offset}`, {
     headers: { accept: 'application/octet-stream' },
   })
@@ -144,7 +167,7 @@ export async function offsetsAt(
   time: Date | 'earliest',
   signal: AbortSignal,
 ): Promise<readonly (number | undefined)[]> {
-  const target = time === 'earliest' ? { position: 'OFFSET_POSITION_EARLIEST' } : { timestampMs: time.getTime() }
+  const target = time === 'earliest' ? { position: 'OFFSET_POSITION_EARLIEST' } : { timestampMs: Math.max(0, time.getTime()) }
   const request = { partitions: partitions.map((partition) => ({ topic, partition, ...target })) }
   const results = (await call('Log', 'listOffsets', request, { signal })).partitions
   return results.map(checked).map(({ found, offset }) => (found ? Number(offset) : undefined))
@@ -160,13 +183,17 @@ export interface NewRecord {
   readonly partition?: number
 }
 
-export async function writeRecords(topic: string, records: readonly NewRecord[]): Promise<void> {
-  // The preview has encoded the records, and the user has confirmed any that it could not.
-  await httpRequest(`${recordsOf(topic)}?encode=false`, {
+/** A record with a delay header gets its offset when it is due. */
+export type Written = Place | { readonly deliverAt: number }
+
+export async function writeRecord(topic: string, record: NewRecord): Promise<Written> {
+  // The preview has encoded the record, and the user has confirmed it if it could not.
+  const response = await httpRequest(`${recordsOf(topic)}?encode=false`, {
     method: 'POST',
     headers: { 'content-type': 'application/json' },
-    body: JSON.stringify({ records }),
+    body: JSON.stringify({ records: [record] }),
   })
+  return (await response.json()).records[0]
 }
 
 function recordsOf(topic: string): string {

@@ -1,27 +1,41 @@
 /** The dialog that writes one record to a topic. */
 import { useState } from 'preact/hooks'
-import { writeRecords } from '../api/records.ts'
+import { writeRecord, type Written } from '../api/records.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { TextArea } from '../parts/field.tsx'
 import { useRecordFields } from '../parts/record-fields.tsx'
 
-export function WriteDialog({ topic, onClose }: { readonly topic: string; readonly onClose: () => void }) {
-  const record = useRecordFields(topic, 8)
+interface WriteProps {
+  readonly topic: string
+  readonly onWritten: (written: Written) => void
+  readonly onClose: () => void
+}
+
+export function WriteDialog({ topic, onWritten, onClose }: WriteProps) {
+  const [isTombstone, setTombstone] = useState(false)
+  const record = useRecordFields(topic, 8, isTombstone)
   const [headers, setHeaders] = useState('')
   const write = (): Promise<unknown> =>
-    record.submit(({ key, value }) =>
-      writeRecords(topic, [{ ...(key !== undefined && { keyBase64: key }), valueBase64: value, headers: parseHeaders(headers) }]),
-    )
+    record.submit(async ({ key, value }) => {
+      const content = { ...(key !== undefined && { keyBase64: key }), ...(value === undefined ? { value: null } : { valueBase64: value }) }
+      onWritten(await writeRecord(topic, { ...content, headers: parseHeaders(headers) }))
+    })
   return (
     <Dialog
       title={`Write to ${topic}`}
       action={record.hasWarning ? 'Write anyway' : 'Write'}
-      isDangerous={record.hasWarning}
+      isDangerous={record.hasWarning || isTombstone}
       onAction={write}
       onClose={onClose}
       isDisabled={record.isEmpty}
     >
       {record.fields}
+      <p>
+        <label class="check">
+          <input type="checkbox" checked={isTombstone} onChange={() => setTombstone(!isTombstone)} /> Tombstone
+        </label>
+      </p>
+      {isTombstone && <p class="hint">The value is null. In a compacted topic, this deletes the earlier messages with this key.</p>}
       <TextArea label="Headers (optional, one per line)" rows={3} hint="type=order.paid" value={headers} onValue={setHeaders} />
     </Dialog>
   )

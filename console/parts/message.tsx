@@ -1,6 +1,6 @@
 /** One message: a row that expands to show its metadata, headers and value. */
 import { useMemo, useState } from 'preact/hooks'
-import { isDecoded, type Message, readRecords, valueOf } from '../api/records.ts'
+import { type Content, idOf, isDecoded, type Message, type Place, readMessage, valueOf } from '../api/records.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { type ValueFormat, piecesOf, shortOf, SHOWN_MAX, sizeOf, textOf } from './content.ts'
 import { Copy } from './copy.tsx'
@@ -9,6 +9,10 @@ import { bytes, count, time } from './format.ts'
 import { JsonBlock, JsonLine } from './highlight.tsx'
 import { isJson } from './json.ts'
 import { Loading, Problem } from './notices.tsx'
+import { hrefOf } from './route.ts'
+
+/** The longest argument of a copied command, in characters. Linux allows 128 KiB. */
+const ARGUMENT_MAX = 32_000
 
 interface MessageProps {
   readonly topic: string
@@ -17,6 +21,13 @@ interface MessageProps {
   readonly line: string | undefined
   /** The search text, which is highlighted in the row. */
   readonly searchText: string
+  readonly isOpen: boolean
+  readonly onToggle: () => void
+}
+
+/** A link that opens a message, and lists those that follow it in its partition. */
+export function messageHref(topic: string, place: Place): string {
+  return hrefOf(['topics', topic], { partition: place.partition, from: place.offset, message: idOf(place) })
 }
 
 export function MessageHeadings({ keyTitle, valueTitle }: { readonly keyTitle: string; readonly valueTitle: string }) {
@@ -30,13 +41,12 @@ export function MessageHeadings({ keyTitle, valueTitle }: { readonly keyTitle: s
   )
 }
 
-export function MessageRow({ topic, message, line, searchText }: MessageProps) {
-  const [isOpen, setOpen] = useState(false)
+export function MessageRow({ topic, message, line, searchText, isOpen, onToggle }: MessageProps) {
   const { partition, offset, timestampMs, key, value } = message
   const preview = useMemo(() => previewOf(message, line, searchText), [message, line, searchText])
   return (
     <li class={isOpen ? 'open' : undefined}>
-      <button type="button" class="line" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
+      <button type="button" class="line" aria-expanded={isOpen} onClick={onToggle}>
         <span class="when" title={new Date(timestampMs).toISOString()}>
           {time(timestampMs)}
         </span>
@@ -90,7 +100,11 @@ export function Details({ topic, message }: DetailsProps) {
         <dt>Partition</dt>
         <dd>{partition}</dd>
         <dt>Offset</dt>
-        <dd>{count(offset)}</dd>
+        <dd>
+          <a href={messageHref(topic, message)} title="Link to this message">
+            {count(offset)}
+          </a>
+        </dd>
         <dt>Timestamp</dt>
         <dd>
           {time(timestampMs)} <span class="faint">({new Date(timestampMs).toISOString()})</span>
@@ -104,7 +118,7 @@ export function Details({ topic, message }: DetailsProps) {
           <>
             <dt key={at}>{name}</dt>
             <dd>
-              <code>{shortOf(content)}</code>
+              <HeaderValue content={content} />
             </dd>
           </>
         ))}
@@ -121,16 +135,29 @@ export function Details({ topic, message }: DetailsProps) {
   )
 }
 
+function HeaderValue({ content }: { readonly content: Content }) {
+  const isBinary = content.kind === 'binary' || content.text.startsWith('\0')
+  const text = content.kind === 'none' ? 'null' : textOf(content, isBinary ? 'Hex' : 'Text')
+  return (
+    <>
+      <code>{text.slice(0, SHOWN_MAX)}</code>
+      {text.length > SHOWN_MAX && <span class="faint"> (truncated from {bytes(sizeOf(content))})</span>}
+    </>
+  )
+}
+
 /**
  * Shows the value of an expanded message. If the list has only a truncated value, it first fetches up to `SHOWN_MAX` bytes of the value.
  */
 function WholeValue({ topic, message, isRaw }: ValueProps) {
   const { partition, offset, value, valueBytes } = message
   const isWhole = !isRaw && sizeOf(value) >= valueBytes
-  const load = async (signal: AbortSignal): Promise<Message | undefined> =>
-    isWhole ? message : (await readRecords(topic, { partition, from: offset, limit: 1, valueBytes: SHOWN_MAX, isRaw }, signal))[0]
+  const load = async (signal: AbortSignal): Promise<Message | null> =>
+    isWhole ? message : ((await readMessage(topic, { partition, offset, valueBytes: SHOWN_MAX, isRaw }, signal)) ?? null)
   const { value: whole, error } = useLoaded(load, [topic, partition, offset], 0)
   if (whole === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
+  if (whole === null) return <p class="notice">This message has been deleted.</p>
+  if (whole.value.kind === 'none') return <p class="faint">This message is a tombstone: its value is null.</p>
   return <Value topic={topic} message={whole} isRaw={isRaw} />
 }
 
@@ -194,19 +221,25 @@ function Value({ topic, message, isRaw }: ValueProps) {
 }
 
 /**
- * A shell command that produces the message again. Undefined for an internal topic, and for a message that does not fit on a command line.
+ * A shell command that produces the message again. Undefined for an internal topic, and for a message that the options of the command
+ * cannot express.
  */
-function commandOf(topic: string, { key, value }: Message): string | undefined {
+function commandOf(topic: string, { key, value, headers }: Message): string | undefined {
+  const isArgument = ({ kind, text, schema }: Content): boolean =>
+    kind === 'text' && schema === undefined && text.length <= ARGUMENT_MAX && !text.includes('\0')
   if (
     topic.startsWith('__') ||
-    value.kind === 'binary' ||
-    value.kind === 'none' ||
-    (key.schema ?? value.schema) !== undefined ||
-    key.kind === 'binary' ||
-    value.text.length > 4000 ||
-    /[\n\r]/.test(value.text)
+    !isArgument(value) ||
+    !/^[^\n\r]{1,4000}$/.test(value.text) ||
+    (key.kind !== 'none' && !isArgument(key)) ||
+    headers.some(([name, content]) => !/^[^=]+$/.test(name) || !isArgument(content)) ||
+    new Map(headers).size < headers.length
   )
     return undefined
   const quoted = (text: string): string => `'${text.replaceAll("'", "'\\''")}'`
-  return `printf '%s' ${quoted(value.text)} | tidemark produce ${quoted(topic)}${key.kind === 'none' ? '' : ` --key ${quoted(key.text)}`}`
+  return [
+    `printf '%s' ${quoted(value.text)} | tidemark produce ${quoted(topic)}`,
+    ...(key.kind === 'none' ? [] : [`--key ${quoted(key.text)}`]),
+    ...headers.map(([name, { text }]) => `--header ${quoted(`${name}=${text}`)}`),
+  ].join(' ')
 }

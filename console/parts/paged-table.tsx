@@ -1,5 +1,5 @@
 /** A table that loads one page at a time. Give it a `key` that changes when `load` selects other rows. */
-import { useState } from 'preact/hooks'
+import { useLayoutEffect, useState } from 'preact/hooks'
 import { useLoaded } from '../api/use-loaded.ts'
 import { count } from './format.ts'
 import { Loading, Problem } from './notices.tsx'
@@ -12,7 +12,16 @@ interface PagedProps<Row> extends Omit<TableProps<Row>, 'rows'> {
 
 export function PagedTable<Row>({ load, empty, ...table }: PagedProps<Row>) {
   /** The cursors of the pages after the first, up to the current one. */
-  const [cursors, setCursors] = useState<readonly string[]>([])
+  const [cursors, setCursors] = useState<readonly string[]>(history.state?.[table.label] ?? [])
+  // The history entry keeps the page for Back and Reload. A table that is replaced within the entry starts at its first page.
+  useLayoutEffect(() => {
+    const { hash } = location
+    const keep = (kept: readonly string[]): void => history.replaceState({ ...history.state, [table.label]: kept }, '')
+    keep(cursors)
+    return () => {
+      if (location.hash === hash) keep([])
+    }
+  }, [cursors])
   const cursor = cursors.at(-1) ?? ''
   const { value, error } = useLoaded(async (signal) => ({ ...(await load(cursor, signal)), cursor }), [cursor])
   const page = value?.cursor === cursor ? value : undefined

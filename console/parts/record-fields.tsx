@@ -9,7 +9,8 @@ import { SCHEMA_FORMATS } from './format.ts'
 /** In base64. */
 interface Encoded {
   readonly key?: string
-  readonly value: string
+  /** Absent for a tombstone. */
+  readonly value?: string
 }
 
 type Warnings = readonly { readonly message: string; readonly isEncoded: boolean }[]
@@ -31,14 +32,20 @@ async function loadSubjects(topic: string, signal: AbortSignal): Promise<Subject
   return topic === '' || signal.aborted ? [] : (await encode<{ subjects: Subjects }>(JSON.stringify({ topic }))).subjects
 }
 
-export function useRecordFields(topic: string, rows: number) {
+/** A tombstone has a key and no value. */
+export function useRecordFields(topic: string, rows: number, isTombstone = false) {
   const [key, setKey] = useState('')
   const [value, setValue] = useState('')
   const [message, setMessage] = useState('')
   const [shown, setShown] = useState<{ readonly request: string; readonly warnings: Warnings }>()
   const subjects = useLoaded((signal) => loadSubjects(topic, signal), [topic], 0).value ?? []
-  const isProtobuf = subjects.some(({ part, schemaType }) => part === 'value' && schemaType === 'PROTOBUF')
-  const request = JSON.stringify({ topic, key: key || undefined, value, message: (isProtobuf && message) || undefined })
+  const isProtobuf = !isTombstone && subjects.some(({ part, schemaType }) => part === 'value' && schemaType === 'PROTOBUF')
+  const request = JSON.stringify({
+    topic,
+    key: key || undefined,
+    value: isTombstone ? undefined : value,
+    message: (isProtobuf && message) || undefined,
+  })
   const hasWarning = shown?.request === request
   /** Resolves with false if it has shown a warning instead of calling `write`. */
   const submit = async (write: (record: Encoded) => Promise<void>): Promise<unknown> => {
@@ -49,13 +56,15 @@ export function useRecordFields(topic: string, rows: number) {
   }
   const fields = (
     <>
-      <TextField label="Key (optional)" value={key} onValue={setKey} />
-      <TextArea label="Value" rows={rows} value={value} onValue={setValue} />
-      {subjects.map(({ part, version, schemaType = 'AVRO' }) => (
-        <p key={part} class="faint">
-          Enter the {part} as JSON. It is encoded with {topic}-{part} ({SCHEMA_FORMATS[schemaType]}, version {version}).
-        </p>
-      ))}
+      <TextField label={isTombstone ? 'Key' : 'Key (optional)'} value={key} onValue={setKey} />
+      {!isTombstone && <TextArea label="Value" rows={rows} value={value} onValue={setValue} />}
+      {subjects
+        .filter(({ part }) => !isTombstone || part === 'key')
+        .map(({ part, version, schemaType = 'AVRO' }) => (
+          <p key={part} class="faint">
+            Enter the {part} as JSON. It is encoded with {topic}-{part} ({SCHEMA_FORMATS[schemaType]}, version {version}).
+          </p>
+        ))}
       {isProtobuf && <TextField label="Protobuf message (optional)" hint="the first of the schema" value={message} onValue={setMessage} />}
       {hasWarning &&
         shown.warnings.map((warning) => (
@@ -65,5 +74,5 @@ export function useRecordFields(topic: string, rows: number) {
         ))}
     </>
   )
-  return { fields, hasWarning, isEmpty: value === '', submit }
+  return { fields, hasWarning, isEmpty: (isTombstone ? key : value) === '', submit }
 }

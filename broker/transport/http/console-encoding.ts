@@ -10,7 +10,7 @@ import { BODY_BYTES_MAX } from './record-writes.ts'
 import type { BodyExchange } from './request-body.ts'
 import { hasRegistry, RequestEncoding } from './request-encoding.ts'
 
-/** Without a value, responds with the subjects of the topic. */
+/** Without a key and a value, responds with the subjects of the topic. A key alone is that of a tombstone. */
 export async function encodeFields(exchange: BodyExchange, broker: Broker): Promise<void> {
   broker.checkServing()
   const access = await accessOf(broker, exchange)
@@ -19,7 +19,7 @@ export async function encodeFields(exchange: BodyExchange, broker: Broker): Prom
   if (Object.values(json).some((field) => typeof field !== 'string') || topic === undefined || topic.length > TOPIC_NAME_MAX_LENGTH)
     throw invalidRequest('expected a topic, and optionally a key, a value and a message, all as text')
   access.check('write', 'topic', topic)
-  if (value === undefined) {
+  if (key === undefined && value === undefined) {
     const found = hasRegistry(broker) ? await (await broker.lazyEncoder.load()).subjects.find(topic, false) : {}
     const readable = Object.entries(TidemarkError.is(found) ? {} : found).flatMap(([part, subject]) =>
       subject !== undefined && (broker.config.schemaRegistryUrl !== '' || access.allows('read', 'subject', subject.name))
@@ -30,7 +30,8 @@ export async function encodeFields(exchange: BodyExchange, broker: Broker): Prom
     return replyJson(exchange, 200, { subjects })
   }
   const encoding = new RequestEncoding(exchange, broker, access)
-  const { records, refusal, warnings } = await encoding.encode(topic, [textContent({ key, value }, message)], String, true)
+  const content = value === undefined ? { ...textContent({ key, value: '' }), value: null } : textContent({ key, value }, message)
+  const { records, refusal, warnings } = await encoding.encode(topic, [content], String, true)
   if (refusal !== undefined) throw refusal
   replyJson(exchange, 200, { key: records[0]?.key?.toString('base64'), value: records[0]?.value?.toString('base64'), warnings })
 }
