@@ -15,7 +15,7 @@ export function LinkedMessage({ topic, id }: { readonly topic: string; readonly 
   return (
     <section aria-label="Linked message">
       <div class="bar">
-        <h2>Message {id}</h2>
+        <b>Message {id}</b>
         <button type="button" class="small" onClick={() => setQuery({ message: '' })}>
           Close
         </button>
