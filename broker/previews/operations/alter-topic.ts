@@ -1,6 +1,6 @@
 /** Previews and confirms a change of a topic's settings. */
 import { configLayers } from '../../../controller/metadata/topic-defaults.ts'
-import type { AlterTopicRequest, AlterTopicResponse } from '../../../protocol/gen/tidemark/v1/previews.ts'
+import type { AlterTopicRequest, AlterTopicResponse } from '../messages.ts'
 import { affectsRetention, retentionWarnings } from '../../../protocol/settings/retention-warnings.ts'
 import { parseTopicConfig } from '../../../protocol/settings/topic-config.ts'
 import type { RequestContext } from '../../access/request-context.ts'

@@ -1,7 +1,7 @@
 /** Previews and confirms the deletion of a topic. */
 import type { MetadataImage, TopicMetadata } from '../../../controller/metadata/image.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { DeleteTopicRequest, DeleteTopicResponse } from '../../../protocol/gen/tidemark/v1/previews.ts'
+import type { DeleteTopicRequest, DeleteTopicResponse } from '../messages.ts'
 import type { Access } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { deadLetterTargets, hasDeadLetters } from '../../retention/holders.ts'

@@ -2,7 +2,7 @@
 import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
-import type { PurgeQueueRequest, PurgeQueueResponse } from '../../../protocol/gen/tidemark/v1/previews.ts'
+import type { PurgeQueueRequest, PurgeQueueResponse } from '../messages.ts'
 import type { Audit } from '../../access/audit/audit.ts'
 import { audited } from '../../access/audit/audited.ts'
 import type { RequestContext } from '../../access/request-context.ts'

@@ -27,11 +27,12 @@ const LEASE_EXPIRED = 'the lease expired before the worker settled the job'
 export function settle(
   draft: Draft,
   worker: string,
-  { offset, attempt, outcome }: Settlement,
+  settlement: Settlement,
   logStartOffset: number,
   nowMs: number,
   rules: LeaseRules,
 ): TidemarkError | undefined {
+  const { offset, attempt, outcome } = settlement
   const job = draft.job(offset)
   if (job !== undefined && clearsSuspicion(job, attempt)) draft.set(offset, { ...job, isSuspect: false })
   if (job?.state !== 'leased' || job.worker !== worker || (attempt !== 0 && job.attempts !== attempt)) return leaseLostError(offset)
@@ -56,6 +57,11 @@ export function settle(
     draft.addOutcome({ offset, state: 'completed', attempts: job.attempts, finishedMs: nowMs, result, reason: '' })
   } else if (needsOutcome(job) && (outcome.kind === 'done' || outcome.kind === 'done-in-transaction'))
     draft.addOutcome({ offset, state: 'completed', attempts: job.attempts, finishedMs: nowMs, result: null, reason: NO_RESULTS })
+  applyOutcome(draft, job, settlement, logStartOffset, nowMs, rules)
+  return undefined
+}
+
+function applyOutcome(draft: Draft, job: Job, { offset, outcome }: Settlement, logStartOffset: number, nowMs: number, rules: LeaseRules): void {
   const { totals } = draft
   switch (outcome.kind) {
     case 'done':
@@ -93,7 +99,6 @@ export function settle(
       if (offset < logStartOffset) totals.lastExpiredMs = nowMs
       break
   }
-  return undefined
 }
 
 /** Releases the jobs that were leased to retired worker ids but not received. One pass serves all workers that a failover has affected. */

@@ -46,8 +46,8 @@ const CHANGES: readonly Mutant[] = [
     id: 'A06',
     what: 'an elected replica leads although its log ends before the archive',
     file: TIERED_LOG,
-    find: 'if (log.logEndOffset < archivedBelow(state)) return false',
-    replace: 'if (log.logEndOffset < archivedBelow(state)) return true',
+    find: 'state.restoredOffset)) return false',
+    replace: 'state.restoredOffset)) return true',
   },
   {
     id: 'A07',

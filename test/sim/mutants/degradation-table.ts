@@ -34,8 +34,8 @@ export const DEGRADATION_MUTANTS: readonly Mutant[] = [
     id: 'DG04',
     what: 'a degraded replica does not stand in for a failed one',
     file: 'broker/partitions/replication/leader-state.ts',
-    find: ' && this.#isr.length >= this.#minIsr) return false',
-    replace: ') return false',
+    find: '.isDegraded(nodeId) && !this.isShortOfSpace) return false',
+    replace: '.isDegraded(nodeId)) return false',
     tests: ['test/broker/partitions/replication/leader-state.test.ts'],
   },
   {
