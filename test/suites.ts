@@ -96,6 +96,8 @@ export const EXTENDED = [
   'test/integration/{memory/{read-memory,request-memory,small-heap},tables/table-memory,declarative/large}.test.ts',
   // Accessibility, lag history and the overview: the other console tests.
   'test/integration/console/{pages,history,overview}.test.ts',
+  // The console with an S3 server and with Kafka, which needs Maven: `console/{archive,mirrors,true-states}`.
+  'test/integration/console/external-systems.test.ts',
 ]
 
 /** The extended tests that start after the others, for the same reasons as `CHAOS`. */
