@@ -247,6 +247,8 @@ export interface ProducerIdBlock {
 
 /** Changes to credentials, tokens, ACLs and quotas, applied atomically. */
 export interface AlterAccessRequest {
+  /** Fails the request if a user whose password it sets already has another one. */
+  readonly keepsPasswords?: boolean | undefined
   readonly records: readonly AccessRecord[]
   /** Users to delete, with all their credentials, tokens, ACLs and quotas. */
   readonly removedUsers: readonly string[]

@@ -1,6 +1,7 @@
 /** SCRAM (RFC 5802, 7677) mechanisms and key derivation, shared by client and server. */
 import { createHash, createHmac, pbkdf2 } from 'node:crypto'
 import { promisify } from 'node:util'
+import { TidemarkError } from './errors.ts'
 
 export const SCRAM_MECHANISMS = ['SCRAM-SHA-256', 'SCRAM-SHA-512'] as const
 export type ScramMechanism = (typeof SCRAM_MECHANISMS)[number]
@@ -45,4 +46,10 @@ export function hash(mechanism: ScramMechanism, bytes: Uint8Array): Buffer {
 
 function digestOf(mechanism: ScramMechanism): 'sha256' | 'sha512' {
   return mechanism === 'SCRAM-SHA-256' ? 'sha256' : 'sha512'
+}
+
+/** The error for creating a user who already has a password. */
+export function existingUserError(user: string): TidemarkError {
+  const message = `user ${user} already exists; change its password with \`tidemark user passwd ${user}\``
+  return new TidemarkError('UNACCEPTABLE_CREDENTIAL', message, { outcome: 'failed' })
 }

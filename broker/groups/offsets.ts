@@ -137,11 +137,11 @@ export function fetchOffset(
 
 /**
  * Overwrites committed offsets and fences the partitions' owners. The owners resume from the new offsets, and commits that they sent before
- * the reset are rejected. Throws `UNSTABLE_OFFSET_COMMIT` if one of the partitions has a pending offset.
+ * the reset are rejected. Throws `UNSTABLE_OFFSET_COMMIT` if one of the partitions has a pending offset. A null offset is deleted.
  */
 export function resetOffsets(
   state: GroupState,
-  offsets: ReadonlyMap<PartitionKey, { readonly topic: string; readonly offset: number; readonly metadata?: string }>,
+  offsets: ReadonlyMap<PartitionKey, { readonly topic: string; readonly offset: number | null; readonly metadata?: string }>,
   { nowMs, topics }: Pick<OffsetsContext, 'nowMs' | 'topics'>,
 ): GroupRecord[] {
   checkStable(state, offsets)
@@ -149,10 +149,11 @@ export function resetOffsets(
   for (const member of draft.members.values()) fence(draft, member, offsets)
   const members = draft.records(nowMs)
   const counts = committedPartitionCounts(state)
-  const records = [...offsets].map(([key, position]) => {
+  const records = [...offsets].map(([key, { offset, ...position }]) => {
+    if (offset === null) return tombstone(state.group, key)
     // Keep the earlier count, so that added partitions outside the reset still count as new.
     const partitionCount = counts.get(topicIdOf(key)) ?? topics.byId(topicIdOf(key))?.partitionCount
-    return offsetRecord(state.group, key, { ...position, partitionCount }, nowMs, topics.version)
+    return offsetRecord(state.group, key, { ...position, offset, partitionCount }, nowMs, topics.version)
   })
   return [...(members.length > 0 ? members : groupCreationRecords(state, records.length, nowMs)), ...records]
 }

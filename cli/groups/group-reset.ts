@@ -58,9 +58,11 @@ async function reset(name: string, flags: ResetFlags, options: GlobalOptions): P
       throwFirst(preview)
       return
     }
-    if (!options.yes && process.stdin.isTTY) await print(preview, options)
-    await confirm(`Reset the offsets of ${preview.length} partitions of group ${name}`, options)
-    const results = await tm.admin.groups.resetOffsets(name, resolved, selected)
+    const ask = async (planned: readonly ResetResult[]): Promise<void> => {
+      if (process.stdin.isTTY) await print(planned, options)
+      await confirm(`Reset the offsets of ${planned.length} partitions of group ${name}`, options)
+    }
+    const results = await tm.admin.groups.resetOffsets(name, resolved, { ...selected, ...(!options.yes && { confirm: ask }) })
     await print(results, options)
     for (const line of undoOf(name, results)) note(`undo: ${commandFor(options.bootstrap)} group ${line} --yes`)
     throwFirst(results)

@@ -54,13 +54,7 @@ function takeNewPassword(program: Command, command: Command): void {
 async function create(name: string, flags: PasswordFlags, options: GlobalOptions): Promise<void> {
   const password = await newPassword(name, flags)
   await withClient(options, async ({ admin }) => {
-    const known = (await admin.users.list()).find(({ user }) => user === name)
-    if (known !== undefined && known.passwords.length > 0)
-      throw new TidemarkError(
-        'UNACCEPTABLE_CREDENTIAL',
-        `user ${name} already has a password; change it with \`tidemark user passwd ${name}\``,
-      )
-    await admin.users.setPassword(name, password)
+    await admin.users.setPassword(name, password, { ifAbsent: true })
     note(`user ${name} created`)
   })
 }

@@ -112,13 +112,14 @@ export class GroupAdmin {
    */
   async resetOffsets(group: string, target: ResetTarget, options: ResetOptions = {}): Promise<ResetResult[]> {
     checkNames({ group })
-    checkKnown(options, { topics: true, dryRun: true, signal: true }, 'groups.resetOffsets')
+    checkKnown(options, { topics: true, dryRun: true, confirm: true, signal: true }, 'groups.resetOffsets')
     const { dryRun = false, topics, signal } = options
     const isTarget = isObject(target)
       ? ['at', 'shift', 'group', 'offsets'].some((name) => name in target)
       : /^(earliest|latest)$/.test(target)
     if (!isTarget) throw argumentError('the target of a reset', target, "'earliest', 'latest', { at }, { shift }, { group } or { offsets }")
-    if (typeof target === 'object' && 'shift' in target && !dryRun) return this.#shift(group, target, options)
+    const needsPlan = options.confirm !== undefined || (typeof target === 'object' && 'shift' in target)
+    if (needsPlan && !dryRun) return this.#resetAsPlanned(group, target, options)
     const request = {
       group,
       dryRun,
@@ -187,15 +188,22 @@ export class GroupAdmin {
   }
 
   /**
-   * Shifts the committed offsets by a number of records. A dry run first converts the shift to absolute offsets, because retrying a
-   * relative shift after a lost response would apply it twice.
+   * Converts the target to absolute offsets with a dry run, and sets those. A shift needs this too, because retrying it after a lost
+   * response would apply it twice.
    */
-  async #shift(group: string, target: ResetTarget, options: ResetOptions): Promise<ResetResult[]> {
+  async #resetAsPlanned(group: string, target: ResetTarget, { confirm, ...options }: ResetOptions): Promise<ResetResult[]> {
+    const before = confirm && (await this.#calls(group).call('fetchOffsets', { group, memberId: '', partitions: [] }, options))
     const planned = await this.resetOffsets(group, target, { ...options, dryRun: true })
+    await confirm?.(planned)
     const done = new Map<string, ResetResult>()
     try {
-      for (const offsets of inRequests(planned.filter(({ error }) => error === undefined)))
-        for (const result of await this.resetOffsets(group, { offsets }, options)) done.set(`${result.partition} ${result.topic}`, result)
+      for (const offsets of inRequests(planned.filter(({ error }) => error === undefined))) {
+        // The first request changes the version itself.
+        const results = await (before !== undefined && done.size === 0
+          ? this.#resetAsOf(group, { offsets }, before.version, options)
+          : this.resetOffsets(group, { offsets }, options))
+        for (const result of results) done.set(`${result.partition} ${result.topic}`, result)
+      }
     } catch (error) {
       throw done.size > 0 ? withOutcome(TidemarkError.from(error), 'indeterminate') : error
     }
@@ -207,6 +215,20 @@ export class GroupAdmin {
       const previous = result.previous === result.offset ? plan.previous : result.previous
       return withJson({ ...result, previous, isClamped: plan.isClamped || result.isClamped })
     })
+  }
+
+  /** Makes one attempt, because neither a conflict nor a new coordinator would accept the version later. */
+  async #resetAsOf(group: string, target: ResetTarget, asOfVersion: number | undefined, options: GroupCall): Promise<ResetResult[]> {
+    const { runtime, requestTimeoutMs: timeoutMs, closed } = this.#client
+    const request = { group, dryRun: false, topics: [], target: targetOf(target, runtime.clock.now()), asOfVersion }
+    const attempts = new Attempts(options)
+    const send = (signal: AbortSignal) => attempts.record(() => this.#calls(group).once('resetOffsets', request, { signal, timeoutMs }))
+    try {
+      return (await attempts.run(() => withAnySignal([attempts.signal, closed], send))).partitions.map(resetOf)
+    } catch (caught) {
+      const error = TidemarkError.from(caught)
+      throw error.code === 'INVALID_UPDATE_VERSION' ? withOutcome(error, 'failed') : error
+    }
   }
 
   /**

@@ -136,6 +136,11 @@ export type ResetTarget =
 export interface ResetOptions {
   /** Returns the new offsets without applying them. Default false. */
   readonly dryRun?: boolean
+  /**
+   * Receives the result of a dry run, and throws to cancel the reset. Exactly these offsets are then set, unless the group's members or
+   * offsets have changed meanwhile, which throws `INVALID_UPDATE_VERSION`. The progress of an active member is not such a change.
+   */
+  readonly confirm?: (preview: readonly ResetResult[]) => Promise<void>
   /** The topics or partitions to reset. Default: all partitions that are assigned to a member or have a committed offset. */
   readonly topics?: readonly { readonly topic: string; readonly partitions?: readonly number[] }[]
   readonly signal?: AbortSignal

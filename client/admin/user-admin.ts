@@ -1,6 +1,7 @@
 /** Administration of users: their passwords and tokens. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
+import { existingUserError } from '../../protocol/scram.ts'
 import { parseTime, type Time } from '../../protocol/times.ts'
 import { change } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
@@ -67,14 +68,20 @@ export class UserAdmin {
 
   /**
    * Sets the password of a user, creating the user if necessary. The client derives the SCRAM-SHA-256 and SCRAM-SHA-512 credentials, so
-   * this call does not send the password. Sessions that use the old password end.
+   * this call does not send the password. Sessions that use the old password end. With `ifAbsent`, throws `UNACCEPTABLE_CREDENTIAL` instead
+   * of replacing a password.
    */
-  async setPassword(user: string, password: string, options: UserCall = {}): Promise<void> {
-    checkCall(options, 'users.setPassword', { user, password })
+  async setPassword(user: string, password: string, options: UserCall & { readonly ifAbsent?: boolean } = {}): Promise<void> {
+    checkNames({ user, password })
+    checkKnown(options, { ifAbsent: true, signal: true }, 'users.setPassword')
+    const { ifAbsent = false, signal } = options
     if (password === '') throw new TidemarkError('UNACCEPTABLE_CREDENTIAL', 'the password is empty')
+    // A node of version 0.4.0 ignores `ifAbsent`.
+    if (ifAbsent && (await this.#client.call('describeUsers', { users: [user] }, { signal })).users[0]?.passwords.length)
+      throw existingUserError(user)
     const { saltForAll } = await import('../auth/password-salting.ts')
     const set = await saltForAll(user, password, this.#client.runtime.random)
-    await change(this.#client, 'alterPasswords', { set, removed: [] }, { signal: options.signal, errorOf })
+    await change(this.#client, 'alterPasswords', { set, removed: [], ifAbsent }, { signal, errorOf })
   }
 
   /** Deletes a user with its passwords, tokens, ACLs and quotas. Throws `UNKNOWN_USER`. */

@@ -1,6 +1,7 @@
 /** Credentials, tokens, ACLs and quotas in the cluster metadata. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { AccessRecord, type MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import { existingUserError, SCRAM_MECHANISMS } from '../../protocol/scram.ts'
 import type { AlterAccessRequest } from '../requests.ts'
 import type { AccessChange, AccessEntry } from './access-entry.ts'
 import { targetOwnerMarks } from './dead-letter-targets.ts'
@@ -23,7 +24,7 @@ export const ACCESS_ENTRIES_MAX = 200_000
 export function accessKey({ $case, value }: AccessEntry): string {
   switch ($case) {
     case 'scram':
-      return JSON.stringify([$case, value.user, value.mechanism])
+      return passwordKey(value.user, value.mechanism)
     case 'token':
       return JSON.stringify([$case, value.user, value.name])
     case 'quota':
@@ -43,7 +44,9 @@ export function isSameEntry(one: AccessEntry | undefined, other: AccessEntry | u
 }
 
 /** Sets and removes credentials, tokens, ACLs and quotas atomically. Throws `LIMIT_EXCEEDED` if there would be too many entries. */
-export function alterAccess(image: MetadataImage, { records, removedUsers }: AlterAccessRequest): Decision<Record<string, never>> {
+export function alterAccess(image: MetadataImage, request: AlterAccessRequest): Decision<Record<string, never>> {
+  const { records, removedUsers, keepsPasswords } = request
+  if (keepsPasswords) checkPasswordsKept(image, records)
   const deleted = new Set(removedUsers)
   const removedUsersEntries = deleted.size === 0 ? [] : [...image.access.values()].filter((entry) => deleted.has(ownerOf(entry) ?? ''))
   const changes = [...removedUsersEntries.map((entry) => ({ entry, removed: true })), ...records]
@@ -55,6 +58,20 @@ export function alterAccess(image: MetadataImage, { records, removedUsers }: Alt
     image.topics.values().some(({ deadLetters }) => deadLetters !== undefined)
   const marks = hasOwners ? ownerMarks(image, deletedUsers(image, changes, deleted)) : []
   return { records: [...changes.map((value): MetadataRecord => ({ record: { $case: 'access', value } })), ...marks], response: {} }
+}
+
+/** Throws `UNACCEPTABLE_CREDENTIAL` if the records set a password of a user who has another one. A repeated request passes. */
+export function checkPasswordsKept({ access }: Pick<MetadataImage, 'access'>, records: readonly AccessRecord[]): void {
+  const passwords = records.flatMap(({ entry }) => (entry?.$case === 'scram' ? [entry] : []))
+  for (const [user, requested] of Map.groupBy(passwords, ({ value }) => value.user))
+    for (const mechanism of SCRAM_MECHANISMS) {
+      const stored = access.get(passwordKey(user, mechanism))
+      if (stored !== undefined && !requested.some((entry) => isSameEntry(entry, stored))) throw existingUserError(user)
+    }
+}
+
+function passwordKey(user: string, mechanism: string): string {
+  return JSON.stringify(['scram', user, mechanism])
 }
 
 /** Returns the records that mark the owners of webhooks, routes, mirrors, queues and dead-letter targets as deleted, or remove the mark. */

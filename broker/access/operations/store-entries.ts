@@ -7,9 +7,10 @@ export async function storeEntries(
   context: RequestContext,
   { controller, stateMemory, view }: Pick<NodeServices, 'controller' | 'stateMemory' | 'view'>,
   records: AccessRecord[],
+  conditions: { readonly keepsPasswords?: boolean } = {},
 ): Promise<void> {
   if (records.length === 0) return
   const added = records.filter(({ entry, removed }) => !removed && entry !== undefined && !view.image.access.has(accessKey(entry)))
   if (added.length > 0) stateMemory.checkAccessEntries(added.length)
-  await controller.send('alterAccess', { records, removedUsers: [] }, context)
+  await controller.send('alterAccess', { records, removedUsers: [], ...conditions }, context)
 }

@@ -4,6 +4,7 @@ import {
   type AccessEntry,
   type AccessRecord,
   type AccessToken,
+  checkPasswordsKept,
   type ScramCredential,
   usersWithCredentials,
 } from '../../../controller/metadata/access.ts'
@@ -46,6 +47,13 @@ export interface PasswordRemoval {
   readonly mechanism: string
 }
 
+export interface PasswordsRequest {
+  readonly set: readonly PasswordChange[]
+  readonly removed: readonly PasswordRemoval[]
+  /** Refuses the users who already have another password. */
+  readonly ifAbsent?: boolean
+}
+
 export interface TokenRequest {
   readonly user: string
   readonly name: string
@@ -71,7 +79,7 @@ export interface UserDescription {
 export async function alterPasswords(
   context: RequestContext,
   broker: UsersDeps,
-  { set, removed }: { readonly set: readonly PasswordChange[]; readonly removed: readonly PasswordRemoval[] },
+  { set, removed, ifAbsent }: PasswordsRequest,
 ): Promise<UserResult[]> {
   broker.checkServing()
   context.access.check('alter', 'cluster', CLUSTER_NAME)
@@ -98,8 +106,10 @@ export async function alterPasswords(
       entry.error ??= TidemarkError.from(error)
     }
   }
+  if (ifAbsent) for (const entry of users.values()) entry.error ??= existingPasswordError(broker, entry.records)
   const records = [...users.values()].flatMap((entry) => (entry.error === undefined ? entry.records : []))
-  await storeEntries(context, broker, records)
+  // The controller checks again, because another node may be creating the same user.
+  await storeEntries(context, broker, records, ifAbsent ? { keepsPasswords: true } : {})
   return [...users].map(([user, { error }]) => ({ user, error }))
 }
 
@@ -213,6 +223,15 @@ function addTo(
   if ($case === 'scram') entryOf(value.user).passwords.push({ mechanism: value.mechanism as ScramMechanism, iterations: value.iterations })
   else if ($case === 'token') entryOf(value.user).tokens.push(value)
   else if ($case === 'acl' && value.principal !== 'User:*') entryOf(value.principal.replace(/^User:/, '')).ruleCount++
+}
+
+function existingPasswordError({ view }: UsersDeps, records: readonly AccessRecord[]): TidemarkError | undefined {
+  try {
+    checkPasswordsKept(view.image, records)
+    return undefined
+  } catch (error) {
+    return TidemarkError.from(error)
+  }
 }
 
 function removalOf(broker: UsersDeps, { user, mechanism }: PasswordRemoval): AccessRecord {

@@ -17,7 +17,7 @@ import { resetOffsets as decideReset } from '../offsets.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../partition-keys.ts'
 import { checkStable, hasPendingOffset } from '../pending-offsets.ts'
 import { holdersOf } from '../readers.ts'
-import { checkRouteReset } from '../route-groups.ts'
+import { checkNotRouteGroup, checkRouteReset } from '../route-groups.ts'
 import { filteredTopics, type TopicView } from '../topic-view.ts'
 import { partitionsOf } from './group-lag.ts'
 import { checkGroupLimit } from './group-limit.ts'
@@ -41,7 +41,8 @@ export type ResetTarget =
 export interface ExplicitOffset {
   readonly topic: string
   readonly partition: number
-  readonly offset: number
+  /** Without it, the committed offset is deleted. */
+  readonly offset?: number | undefined
 }
 
 export interface ResetOffsetsRequest {
@@ -65,7 +66,7 @@ export interface ResetOffsetsResult {
   readonly partition: number
   readonly error: TidemarkError | undefined
   readonly previousOffset: number | undefined
-  /** The new committed offset. Undefined on error. */
+  /** The new committed offset. Undefined on error, and if it was deleted. */
   readonly offset: number | undefined
   /** True if the requested offset was outside the log, so that `offset` is the start or the end of the log instead. */
   readonly isClamped: boolean
@@ -77,8 +78,8 @@ export interface ResetOffsetsResult {
 interface PartitionToReset {
   readonly topic: string
   readonly key: PartitionKey
-  /** The new offset, if the request states it or it is copied from another group. Undefined if it must be derived from the log. */
-  readonly explicit: number | undefined
+  /** The new offset, if it is stated or copied from another group. Undefined if it must be derived from the log, null to delete it. */
+  readonly explicit: number | null | undefined
 }
 
 /** A partition to reset, or the error result for one that cannot be reset. */
@@ -103,6 +104,7 @@ export async function resetOffsets(
     return denial === undefined ? one : errorResult(one.topic, 'key' in one ? partitionOf(one.key) : one.partition, denial)
   })
   const toReset = selected.filter((one): one is PartitionToReset => 'key' in one)
+  if (toReset.some(({ explicit }) => explicit === null)) checkNotRouteGroup(broker.view.image, group)
   // Clients apply the result of a shift's dry run, so it must not start from an offset that a transaction is about to replace.
   const needsStableOffsets = !request.isDryRun || target.kind === 'shift'
   const positions = await lookUpPositions(
@@ -119,8 +121,8 @@ export async function resetOffsets(
     const owners = holdersOf(state, broker.groups.topics)
     const results = toReset.map((partitionInfo, index) => resultOf(partitionInfo, positions[index], target, state, owners))
     const offsets = new Map(
-      toReset.flatMap(({ topic, key }, index) => {
-        const offset = results[index]?.offset
+      toReset.flatMap(({ topic, key, explicit }, index) => {
+        const offset = explicit === null ? null : results[index]?.offset
         // A route keeps its counters in the metadata.
         const metadata = broker.view.image.routes.has(group) ? (state.offsets.get(key)?.metadata ?? '') : ''
         return offset === undefined ? [] : [[key, { topic, offset, metadata }] as const]
@@ -162,7 +164,7 @@ async function select(
   )
   if (target.kind === 'offsets') {
     checkCount('partitions', target.partitions.length, PARTITIONS_PER_REQUEST_MAX)
-    const selected = target.partitions.map(({ topic, partition, offset }) => selectPartition(topics, topic, partition, offset))
+    const selected = target.partitions.map(({ topic, partition, offset }) => selectPartition(topics, topic, partition, offset ?? null))
     checkNoDuplicates(selected)
     return selected
   }
@@ -200,7 +202,7 @@ function selectKnown(topics: TopicView, state: GroupState | undefined, group: st
   })
 }
 
-function selectPartition(topics: TopicView, topic: string, partition: number, explicit: number | undefined): Selected {
+function selectPartition(topics: TopicView, topic: string, partition: number, explicit: PartitionToReset['explicit']): Selected {
   const known = topics.byName(topic)
   if (known === undefined)
     return errorResult(topic, partition, new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`))
@@ -254,6 +256,7 @@ function resultOf(
 ): ResetOffsetsResult {
   const previousOffset = state.offsets.get(key)?.offset
   const partitionInfo = { topic, topicId: topicIdOf(key), partition: partitionOf(key), previousOffset, memberId: owners.get(key) }
+  if (explicit === null) return { ...partitionInfo, error: undefined, offset: undefined, isClamped: false }
   if (position === undefined || TidemarkError.is(position))
     return {
       ...partitionInfo,

@@ -273,6 +273,7 @@ function decodeResetTarget(target: ResetOffsetsRequestMessage['target']): ResetT
     case 'shift':
       return { kind: 'shift', by: target.value }
     case 'offsets':
+    case 'previous':
       return { kind: 'offsets', partitions: target.value.partitions }
     case 'fromGroup':
       return { kind: 'group', group: target.value }

@@ -118,6 +118,8 @@ export interface TokenDescription {
 export interface AlterPasswordsRequest {
   set: SaltedPassword[];
   removed: PasswordRemoval[];
+  /** Only creates passwords: a user who already has another one is left unchanged, with UNACCEPTABLE_CREDENTIAL. */
+  ifAbsent: boolean;
 }
 
 /** A password that the client has salted, so that the node does not receive the plaintext. */
@@ -958,7 +960,7 @@ export const TokenDescription: MessageFns<TokenDescription> = {
 };
 
 function createBaseAlterPasswordsRequest(): AlterPasswordsRequest {
-  return { set: [], removed: [] };
+  return { set: [], removed: [], ifAbsent: false };
 }
 
 export const AlterPasswordsRequest: MessageFns<AlterPasswordsRequest> = {
@@ -968,6 +970,9 @@ export const AlterPasswordsRequest: MessageFns<AlterPasswordsRequest> = {
     }
     for (const v of message.removed) {
       PasswordRemoval.encode(v!, writer.uint32(18).fork()).join();
+    }
+    if (message.ifAbsent !== false) {
+      writer.uint32(24).bool(message.ifAbsent);
     }
     return writer;
   },
@@ -999,6 +1004,14 @@ export const AlterPasswordsRequest: MessageFns<AlterPasswordsRequest> = {
             }
 
             message.removed.push(PasswordRemoval.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.ifAbsent = reader.bool();
             continue;
           }
         }

@@ -508,6 +508,9 @@ export interface ResetOffsetsRequest {
      * OFFSET_OUT_OF_RANGE.
      */
     { $case: "fromGroup"; value: string }
+    | //
+    /** Undoes a reset in one step, also while the group has members. `topics` is ignored. */
+    { $case: "previous"; value: PreviousOffsets }
     | undefined;
   /**
    * The group version from FetchOffsetsResponse. If set, the request fails with INVALID_UPDATE_VERSION when the group has changed since.
@@ -535,6 +538,19 @@ export interface ExplicitOffset {
   offset: number;
 }
 
+/** The offsets from before a reset. */
+export interface PreviousOffsets {
+  partitions: PreviousOffset[];
+}
+
+/** The offset of one partition from before a reset. */
+export interface PreviousOffset {
+  topic: string;
+  partition: number;
+  /** If absent, the committed offset is deleted, and the partition's owner starts again as it does without one. */
+  offset?: number | undefined;
+}
+
 /** The new offsets; for a dry run, the offsets that would be set. */
 export interface ResetOffsetsResponse {
   /** Sorted by topic and partition. */
@@ -554,14 +570,11 @@ export interface ResetPartitionResult {
   error:
     | ErrorDetail
     | undefined;
-  /**
-   * The previous committed offset, absent if there was none. To undo a reset, reset to the previous offsets and delete the offsets that
-   * were absent.
-   */
+  /** The previous committed offset, absent if there was none. To undo a reset, pass these offsets as `previous`. */
   previousOffset?:
     | number
     | undefined;
-  /** The new committed offset. */
+  /** The new committed offset, or 0 if it was deleted. */
   offset: number;
   /** The target was outside the log, so `offset` is the start or the end of the log. */
   clamped: boolean;
@@ -3117,6 +3130,9 @@ export const ResetOffsetsRequest: MessageFns<ResetOffsetsRequest> = {
       case "fromGroup":
         writer.uint32(66).string(message.target.value);
         break;
+      case "previous":
+        PreviousOffsets.encode(message.target.value, writer.uint32(82).fork()).join();
+        break;
     }
     if (message.asOfVersion !== undefined) {
       writer.uint32(72).uint64(message.asOfVersion);
@@ -3199,6 +3215,14 @@ export const ResetOffsetsRequest: MessageFns<ResetOffsetsRequest> = {
             }
 
             message.target = { $case: "fromGroup", value: reader.string() };
+            continue;
+          }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.target = { $case: "previous", value: PreviousOffsets.decode(reader, reader.uint32()) };
             continue;
           }
           case 9: {
@@ -3367,6 +3391,120 @@ export const ExplicitOffset: MessageFns<ExplicitOffset> = {
     try {
       const end = length === undefined ? reader.len : reader.pos + length;
       const message = createBaseExplicitOffset();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBasePreviousOffsets(): PreviousOffsets {
+  return { partitions: [] };
+}
+
+export const PreviousOffsets: MessageFns<PreviousOffsets> = {
+  encode(message: PreviousOffsets, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.partitions) {
+      PreviousOffset.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PreviousOffsets {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePreviousOffsets();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.partitions.push(PreviousOffset.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBasePreviousOffset(): PreviousOffset {
+  return { topic: "", partition: 0, offset: undefined };
+}
+
+export const PreviousOffset: MessageFns<PreviousOffset> = {
+  encode(message: PreviousOffset, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topic !== "") {
+      writer.uint32(10).string(message.topic);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(16).int32(message.partition);
+    }
+    if (message.offset !== undefined) {
+      writer.uint32(24).uint64(message.offset);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PreviousOffset {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePreviousOffset();
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
