@@ -16,11 +16,12 @@ const MECHANISMS = [
 const ITERATIONS = 4096
 const SALT_BYTES = 16
 
-export async function setPassword(user: string, password: string): Promise<void> {
+/** With `ifAbsent`, the node refuses to replace a password. */
+export async function setPassword(user: string, password: string, { ifAbsent }: { readonly ifAbsent: boolean }): Promise<void> {
   if (!isSecureContext)
     throw new CallError('UNSUPPORTED', 'To set a password, open the console over HTTPS or on the machine where the node runs.')
   const set = await Promise.all(MECHANISMS.map((one) => salted(user, password, one)))
-  checked((await call('Access', 'alterPasswords', { set })).users[0])
+  checked((await call('Access', 'alterPasswords', { set, ifAbsent })).users[0])
 }
 
 async function salted(

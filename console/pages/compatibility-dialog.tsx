@@ -11,10 +11,9 @@ const OPTIONS = { '': 'The global level', ...Object.fromEntries([...LEVELS, 'NON
 interface Props {
   readonly subject: string
   readonly current: string | undefined
-  readonly onDone: () => void
 }
 
-export function CompatibilityButton({ subject, current = '', onDone }: Props) {
+export function CompatibilityButton({ subject, current = '' }: Props) {
   const [level, select] = useState<string>()
   if (!usePermissions({ subject }).canChange('alter-configs', 'subject')) return null
   return (
@@ -26,7 +25,7 @@ export function CompatibilityButton({ subject, current = '', onDone }: Props) {
         <Dialog
           title={`Compatibility of ${subject}`}
           action="Save"
-          onAction={() => setLevel(subject, level).then(onDone)}
+          onAction={() => setLevel(subject, level)}
           onClose={() => select(undefined)}
         >
           <Choice label="Level" value={level} onValue={select} options={OPTIONS} />

@@ -3,17 +3,18 @@ import { useState } from 'preact/hooks'
 import type { GroupPartition, MemberDescription } from '../../protocol/gen/tidemark/v1/groups.ts'
 import { call, checked, type Json } from '../api/call.ts'
 import { coordinatorOf, type Group, reportUnknownLag } from '../api/nodes.ts'
+import { fetchOffsets, type ResetResult, undoReset } from '../api/resets.ts'
 import { usePermissions } from '../api/session.ts'
-import { useLoaded } from '../api/use-loaded.ts'
-import { Dialog } from '../parts/dialog.tsx'
+import { refreshPage, useLoaded } from '../api/use-loaded.ts'
 import { count, numberOf, plural, span } from '../parts/format.ts'
 import { LagCharts } from '../parts/lag.tsx'
 import { ChangeProblem, Figure, Head, Loading, Problem } from '../parts/notices.tsx'
+import { PreviewDialog } from '../parts/preview-dialog.tsx'
 import { go, hrefOf } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
 import { GroupState, lagMsOf, lagRecordsOf, noProgressMsOf } from './groups.tsx'
 import { Pause } from './pause.tsx'
-import { type ExplicitOffset, ResetDialog } from './reset-dialog.tsx'
+import { ResetDialog } from './reset-dialog.tsx'
 
 const PARTITIONS: readonly Column<Json<GroupPartition>>[] = [
   { title: 'Topic', isWide: true, value: ({ topic }) => topic, cell: ({ topic }) => <a href={hrefOf(['topics', topic])}>{topic}</a> },
@@ -90,13 +91,9 @@ export function GroupPage({ group }: { readonly group: string }) {
   const { value, error, reload } = useLoaded((signal) => loadGroup(group, signal), [group], 2000)
   const { canChange } = usePermissions({ group })
   const [change, setChange] = useState<Change>()
-  /** The offsets before the last reset on this page, for Undo. */
-  const [before, setBefore] = useState<readonly ExplicitOffset[]>([])
+  /** The results of the last reset on this page, for Undo. */
+  const [lastReset, setLastReset] = useState<readonly ResetResult[]>([])
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
-  const resetDone = (offsets: readonly ExplicitOffset[]): void => {
-    setBefore(offsets)
-    reload()
-  }
   const close = (): void => setChange(undefined)
   return (
     <>
@@ -115,7 +112,7 @@ export function GroupPage({ group }: { readonly group: string }) {
       </Head>
       <Problem error={error} />
       <Blocked partitions={value.partitions} />
-      {before.length > 0 && <Undo group={group} before={before} onDone={() => resetDone([])} />}
+      {lastReset.length > 0 && <Undo group={group} results={lastReset} onDone={() => setLastReset([])} />}
       <dl class="figures">
         <Figure label="State">
           <GroupState group={value} />
@@ -137,45 +134,61 @@ export function GroupPage({ group }: { readonly group: string }) {
       />
       <h2>Members</h2>
       <Table label="Members" columns={MEMBERS} rows={value.members} keyOf={({ memberId }) => memberId} empty="This group has no members." />
-      {change === 'reset' && <ResetDialog group={group} topics={topicsOf(value)} onClose={close} onDone={resetDone} />}
-      {change === 'delete' && <DeleteDialog group={value} onClose={close} />}
+      {change === 'reset' && <ResetDialog group={group} topics={topicsOf(value)} onClose={close} onDone={setLastReset} />}
+      {change === 'delete' && <DeleteDialog group={group} onClose={close} />}
     </>
   )
 }
 
-function DeleteDialog({ group: { group, partitions }, onClose }: { readonly group: Group; readonly onClose: () => void }) {
-  const remove = async (): Promise<void> => {
-    const { groups } = await call('Groups', 'deleteGroups', { groups: [group] }, { node: await coordinatorOf(group) })
-    checked(groups[0])
+function DeleteDialog({ group, onClose }: { readonly group: string; readonly onClose: () => void }) {
+  const remove = async (version: number | string | undefined): Promise<void> => {
+    const request = { groups: [group], asOfVersions: version === undefined ? [] : [version] }
+    checked((await call('Groups', 'deleteGroups', request, { node: await coordinatorOf(group) })).groups[0])
     go(hrefOf(['groups']))
   }
   return (
-    <Dialog title={`Delete ${group}`} action="Delete" onAction={remove} onClose={onClose} isDangerous confirmName={group}>
-      <p>
-        The committed offsets of {plural(partitions.length, 'partition')} will be deleted. Records are not affected. This cannot be undone.
-      </p>
-    </Dialog>
+    <PreviewDialog
+      title={`Delete ${group}`}
+      action="Delete"
+      preview={(signal) => fetchOffsets(group, signal)}
+      keys={[group]}
+      present={({ partitions }) => ({
+        effect: (
+          <p>
+            The committed offsets of {plural(partitions.length, 'partition')} will be deleted. Records are not affected. This cannot be
+            undone.
+          </p>
+        ),
+      })}
+      onAction={({ version }) => remove(version)}
+      onClose={onClose}
+      isDangerous
+      confirmName={group}
+    />
   )
 }
 
 interface UndoProps {
   readonly group: string
-  readonly before: readonly ExplicitOffset[]
+  readonly results: readonly ResetResult[]
   readonly onDone: () => void
 }
 
-function Undo({ group, before, onDone }: UndoProps) {
+function Undo({ group, results, onDone }: UndoProps) {
   const [error, setError] = useState<Error>()
+  const [isRunning, setRunning] = useState(false)
   const undo = async (): Promise<void> => {
-    const request = { group, offsets: { partitions: before } }
-    for (const result of (await call('Groups', 'resetOffsets', request, { node: await coordinatorOf(group) })).partitions) checked(result)
-    onDone()
+    setError(undefined)
+    setRunning(true)
+    await undoReset(group, results).then(onDone, setError)
+    setRunning(false)
+    refreshPage()
   }
   return (
     <>
       <p class="notice" role="status">
-        {plural(before.length, 'partition')} reset.{' '}
-        <button type="button" onClick={() => void undo().catch(setError)}>
+        {plural(results.length, 'partition')} reset.{' '}
+        <button type="button" onClick={() => void undo()} disabled={isRunning}>
           Undo
         </button>
       </p>

@@ -1,6 +1,6 @@
 /** The login form, shown when the node requires authentication. The token is discarded when the tab closes. */
 import { useState } from 'preact/hooks'
-import { httpRequest, call, logIn, logOut } from '../api/call.ts'
+import { httpRequest, call, logIn, logOut, wasTokenRejected } from '../api/call.ts'
 import { Problem } from '../parts/notices.tsx'
 
 export function LogIn({ logOutError, onDone }: { readonly logOutError: Error | undefined; readonly onDone: () => void }) {
@@ -8,6 +8,7 @@ export function LogIn({ logOutError, onDone }: { readonly logOutError: Error | u
   const [user, setUser] = useState('')
   const [secret, setSecret] = useState('')
   const [error, setError] = useState<Error>()
+  const [hasSessionEnded] = useState(wasTokenRejected)
   const submit = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault()
     try {
@@ -27,6 +28,11 @@ export function LogIn({ logOutError, onDone }: { readonly logOutError: Error | u
       <form onSubmit={(event) => void submit(event)}>
         <h1>tidemark</h1>
         <Problem error={logOutError}>This tab is logged out, but its session may stay valid for up to an hour.</Problem>
+        {hasSessionEnded && (
+          <p class="notice" role="status">
+            Your session has expired or was revoked. Log in to return to the same page.
+          </p>
+        )}
         {!usesToken && (
           <label class="field">
             <span>User</span>

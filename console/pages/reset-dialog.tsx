@@ -1,20 +1,23 @@
 /** The dialog that resets a group's offsets. It previews the change per partition, and returns the previous offsets for Undo. */
 import { useState } from 'preact/hooks'
-import type { ResetOffsetsRequest, ResetPartitionResult } from '../../protocol/gen/tidemark/v1/groups.ts'
-import { call, CallError, type Json } from '../api/call.ts'
-import { coordinatorOf } from '../api/nodes.ts'
 import { countOffsets } from '../api/offsets.ts'
-import { useLoaded } from '../api/use-loaded.ts'
-import { Dialog } from '../parts/dialog.tsx'
+import {
+  applyReset,
+  checkPartitions,
+  previewReset,
+  type ResetPreview,
+  type ResetResult,
+  type ResetTarget,
+  withoutErrors,
+} from '../api/resets.ts'
+import { Input } from '../parts/field.tsx'
 import { count, numberOf, plural, timeZone } from '../parts/format.ts'
-import { Problem } from '../parts/notices.tsx'
+import { type Presented, PreviewDialog } from '../parts/preview-dialog.tsx'
 import { type Column, Table } from '../parts/table.tsx'
 
-type Result = Json<ResetPartitionResult>
-type ResetTarget = Pick<Json<ResetOffsetsRequest>, 'position' | 'timestampMs' | 'shift'>
 type Kind = 'earliest' | 'latest' | 'time' | 'shift'
 
-const COLUMNS: readonly Column<Result>[] = [
+const COLUMNS: readonly Column<ResetResult>[] = [
   { title: 'Topic', isWide: true, value: ({ topic }) => topic },
   { title: 'Partition', isNumber: true, value: ({ partition }) => numberOf(partition) },
   {
@@ -33,7 +36,7 @@ const COLUMNS: readonly Column<Result>[] = [
 ]
 
 /** The number of records that the reset skips. Negative if records will be consumed again. */
-function distanceOf({ previousOffset, offset, error, gaps }: Result): number {
+function distanceOf({ previousOffset, offset, error, gaps }: ResetResult): number {
   const [from, to] = [numberOf(previousOffset), numberOf(offset)]
   return error ? 0 : countOffsets(gaps, from, to) - countOffsets(gaps, to, from)
 }
@@ -46,14 +49,8 @@ interface ResetProps {
   readonly group: string
   readonly topics: readonly string[]
   readonly onClose: () => void
-  /** Called with the offsets before the reset. */
-  readonly onDone: (before: readonly ExplicitOffset[]) => void
-}
-
-export interface ExplicitOffset {
-  readonly topic: string
-  readonly partition: number | string
-  readonly offset: number | string
+  /** Called with the partitions that were reset. */
+  readonly onDone: (results: readonly ResetResult[]) => void
 }
 
 export function ResetDialog({ group, topics, onClose, onDone }: ResetProps) {
@@ -61,32 +58,27 @@ export function ResetDialog({ group, topics, onClose, onDone }: ResetProps) {
   const [text, setText] = useState('')
   const [topic, setTopic] = useState('')
   const target = targetOf(kind, text)
-  const selection = topic === '' ? {} : { topics: [{ topic }] }
-  const resetOffsets = async (dryRun: boolean): Promise<readonly Result[]> => {
-    const request = { group, ...selection, dryRun, ...target }
-    return (await call('Groups', 'resetOffsets', request, { node: await coordinatorOf(group) })).partitions
+  const change = async (preview: ResetPreview): Promise<void> => {
+    const results = await applyReset(group, preview)
+    onDone(withoutErrors(results))
+    checkPartitions(results)
   }
-  const preview = useLoaded(async () => (target === undefined ? [] : await resetOffsets(true)), [kind, text, topic], 0)
-  const change = async (): Promise<void> => {
-    const results = await resetOffsets(false)
-    const before = results.flatMap(({ topic, partition, previousOffset: offset, error }) =>
-      error || offset === undefined ? [] : [{ topic, partition, offset }],
-    )
-    onDone(before)
-    const failed = results.find(({ error }) => error)
-    if (failed?.error) throw new CallError(failed.error.code, `${failed.topic}-${failed.partition}: ${failed.error.message}`)
+  const changeKind = (next: Kind): void => {
+    setKind(next)
+    setText('')
   }
-  const rows = preview.value ?? []
   return (
-    <Dialog
+    <PreviewDialog
       title={`Reset offsets of ${group}`}
-      action={`Reset ${plural(rows.length, 'partition')}`}
+      action="Reset"
+      preview={target && ((signal) => previewReset(group, topic, target, signal))}
+      keys={[target, topic]}
+      present={present}
       onAction={change}
       onClose={onClose}
-      isDisabled={rows.length === 0}
     >
       <div class="row">
-        <Target kind={kind} text={text} onKind={setKind} onText={setText} />
+        <Target kind={kind} text={text} onKind={changeKind} onText={setText} />
         {topics.length > 1 && (
           <label class="field">
             <span>Topic</span>
@@ -99,17 +91,31 @@ export function ResetDialog({ group, topics, onClose, onDone }: ResetProps) {
           </label>
         )}
       </div>
-      <Problem error={preview.error} />
-      <Table
-        label="Offset changes"
-        columns={COLUMNS}
-        rows={rows}
-        keyOf={({ topic, partition }) => `${topic} ${partition}`}
-        empty="Nothing to reset yet."
-      />
-      <p class="hint">Active members continue from the new offsets.</p>
-    </Dialog>
+    </PreviewDialog>
   )
+}
+
+function present({ partitions }: ResetPreview): Presented {
+  const changed = withoutErrors(partitions)
+  const total = (sign: number): number => changed.reduce((sum, result) => sum + Math.max(0, sign * distanceOf(result)), 0)
+  return {
+    action: `Reset ${plural(changed.length, 'partition')}`,
+    isDisabled: changed.length === 0,
+    effect: (
+      <>
+        <Table
+          label="Offset changes"
+          columns={COLUMNS}
+          rows={partitions}
+          keyOf={({ topic, partition }) => `${topic} ${partition}`}
+          empty="This group has no partitions to reset."
+        />
+        <p>
+          {plural(total(1), 'record')} will be skipped, and {count(total(-1))} replayed. Active members continue from the new offsets.
+        </p>
+      </>
+    ),
+  }
 }
 
 /** Converts the form input to the target of an offset reset. Returns undefined while the input is incomplete. */
@@ -119,10 +125,12 @@ function targetOf(kind: Kind, text: string): ResetTarget | undefined {
       return { position: 'OFFSET_POSITION_EARLIEST' }
     case 'latest':
       return { position: 'OFFSET_POSITION_LATEST' }
-    case 'time':
-      return text === '' ? undefined : { timestampMs: new Date(text).getTime() }
+    case 'time': {
+      const timestampMs = new Date(text).getTime()
+      return timestampMs >= 0 ? { timestampMs } : undefined
+    }
     case 'shift':
-      return text === '' ? undefined : { shift: Number(text) }
+      return /^-?\d{1,15}$/.test(text) ? { shift: Number(text) } : undefined
   }
 }
 
@@ -148,13 +156,13 @@ function Target({ kind, text, onKind, onText }: TargetProps) {
       {kind === 'time' && (
         <label class="field">
           <span>Time ({timeZone()})</span>
-          <input type="datetime-local" step="1" value={text} onInput={({ currentTarget }) => onText(currentTarget.value)} />
+          <Input type="datetime-local" step={1} value={text} onValue={onText} />
         </label>
       )}
       {kind === 'shift' && (
         <label class="field">
           <span>Shift by (negative to rewind)</span>
-          <input type="number" value={text} onInput={({ currentTarget }) => onText(currentTarget.value)} />
+          <Input type="number" value={text} onValue={onText} />
         </label>
       )}
     </>

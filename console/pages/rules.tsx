@@ -45,7 +45,7 @@ export function textOf(rule: Rule): string {
 /** Lists the ACLs of `user`, or all ACLs. */
 export function Rules({ user, searchText = '' }: { readonly user?: string; readonly searchText?: string }) {
   const filter = { includeSubjects: true, ...(user !== undefined && { principal: `User:${user}` }) }
-  const { value, error, reload } = useLoaded((signal) => call('Access', 'listRules', { filter }, { signal }), [user], 0)
+  const { value, error } = useLoaded((signal) => call('Access', 'listRules', { filter }, { signal }), [user])
   const { canChange } = usePermissions()
   const [removed, setRemoved] = useState<Rule>()
   const [isAdding, setAdding] = useState(false)
@@ -62,6 +62,7 @@ export function Rules({ user, searchText = '' }: { readonly user?: string; reado
   }
   return (
     <>
+      <Problem error={error} />
       {mayChange && (
         <div class="bar">
           <button type="button" onClick={() => setAdding(true)}>
@@ -80,23 +81,21 @@ export function Rules({ user, searchText = '' }: { readonly user?: string; reado
             : `No ACL matches “${searchText}”.`
         }
       />
-      {isAdding && <AddDialog user={user} onClose={() => setAdding(false)} onDone={reload} />}
-      {removed !== undefined && <RemoveDialog rule={removed} onClose={() => setRemoved(undefined)} onDone={reload} />}
+      {isAdding && <AddDialog user={user} onClose={() => setAdding(false)} />}
+      {removed !== undefined && <RemoveDialog rule={removed} onClose={() => setRemoved(undefined)} />}
     </>
   )
 }
 
 interface ChangeProps {
   readonly onClose: () => void
-  readonly onDone: () => void
 }
 
-function RemoveDialog({ rule, onClose, onDone }: ChangeProps & { readonly rule: Rule }) {
+function RemoveDialog({ rule, onClose }: ChangeProps & { readonly rule: Rule }) {
   const remove = async (): Promise<void> => {
     const { prefixed, ...named } = rule
     const filter = { ...named, pattern: prefixed ? 'RULE_PATTERN_PREFIXED' : 'RULE_PATTERN_EXACT' }
     checked((await call('Access', 'removeRules', { filters: [filter] })).results[0])
-    onDone()
   }
   return (
     <Dialog title="Remove ACL" action="Remove" onAction={remove} onClose={onClose} isDangerous>
@@ -127,7 +126,7 @@ const TYPES = { topic: 'topic', group: 'group', cluster: 'cluster', 'transaction
 /** The fixed name of the cluster resource. */
 const CLUSTER_NAME = 'kafka-cluster'
 
-function AddDialog({ user, onClose, onDone }: ChangeProps & { readonly user: string | undefined }) {
+function AddDialog({ user, onClose }: ChangeProps & { readonly user: string | undefined }) {
   const [userName, setUserName] = useState(user ?? '')
   const [permission, setPermission] = useState('allow')
   const [operation, setOperation] = useState('read')
@@ -146,10 +145,9 @@ function AddDialog({ user, onClose, onDone }: ChangeProps & { readonly user: str
     prefixed,
     denied: permission === 'deny',
   }
-  const isComplete = userName !== '' && resourceName !== ''
+  const isComplete = userName.trim() !== '' && resourceName !== ''
   const add = async (): Promise<void> => {
     checked((await call('Access', 'addRules', { rules: [rule] })).results[0])
-    onDone()
   }
   return (
     <Dialog title="New ACL" action="Add" onAction={add} onClose={onClose} isDisabled={!isComplete}>

@@ -13,7 +13,6 @@ import { go, hrefOf } from '../parts/route.ts'
 interface Props {
   /** The version to start from. Without it, the user names the subject. */
   readonly base?: SubjectVersion
-  readonly onDone: () => void
 }
 
 type Result = readonly string[] | Error | undefined
@@ -36,7 +35,6 @@ export function SchemaButton(props: Props) {
 
 function SchemaDialog({
   base,
-  onDone,
   title,
   mayRegister,
   onClose,
@@ -59,7 +57,6 @@ function SchemaDialog({
   const register = async (): Promise<void> => {
     setChecked(undefined)
     const { version } = await registerSchema(subject, schemaOf())
-    onDone()
     go(hrefOf(['schemas', subject], { version }))
   }
   const isIncomplete = subject === '' || text.trim() === ''

@@ -1,4 +1,4 @@
-/** The subjects of the schema registry. Only their names are loaded, and only once, because there can be 100,000. */
+/** The subjects of the schema registry. Only their names are loaded, and rarely, because there can be 100,000. */
 import { useMemo } from 'preact/hooks'
 import { listSubjects } from '../api/schemas.ts'
 import { useLoaded } from '../api/use-loaded.ts'
@@ -9,12 +9,14 @@ import { hrefOf, type Route } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
 import { SchemaButton } from './schema-dialog.tsx'
 
+const POLL_MS = 60_000
+
 const COLUMNS: readonly Column<string>[] = [
   { title: 'Subject', isWide: true, value: (subject) => subject, cell: (subject) => <a href={hrefOf(['schemas', subject])}>{subject}</a> },
 ]
 
 export function SchemasPage({ route }: { readonly route: Route }) {
-  const { value, error, reload } = useLoaded(listSubjects, [], 0)
+  const { value, error, reload } = useLoaded(listSubjects, [], POLL_MS)
   const searchText = route.query.get('q') ?? ''
   const rows = useMemo(() => value?.filter((subject) => matches(subject, searchText)), [value, searchText])
   return (
@@ -25,7 +27,7 @@ export function SchemasPage({ route }: { readonly route: Route }) {
         <button type="button" onClick={reload}>
           Refresh
         </button>
-        <SchemaButton onDone={reload} />
+        <SchemaButton />
       </Head>
       <Problem error={error} />
       {rows === undefined ? (

@@ -29,8 +29,8 @@ const REFERENCE_COLUMNS: readonly Column<SchemaReference>[] = [
 ]
 
 export function SubjectPage({ subject, route }: { readonly subject: string; readonly route: Route }) {
-  const { value, error, reload } = useLoaded((signal) => listVersions(subject, signal), [subject])
-  if (value !== undefined) return <Versions subject={subject} versions={value} route={route} listError={error} reload={reload} />
+  const { value, error } = useLoaded((signal) => listVersions(subject, signal), [subject])
+  if (value !== undefined) return <Versions subject={subject} versions={value} route={route} listError={error} />
   return (
     <>
       <Head title={subject} />
@@ -44,10 +44,9 @@ interface VersionsProps {
   readonly versions: readonly number[]
   readonly route: Route
   readonly listError: Error | undefined
-  readonly reload: () => void
 }
 
-function Versions({ subject, versions, route: { query }, listError, reload }: VersionsProps) {
+function Versions({ subject, versions, route: { query }, listError }: VersionsProps) {
   const [version, compared] = [query.get('version') ?? String(versions.at(-1)), query.get('compare') ?? '']
   const level = useLoaded((signal) => readLevel(subject, signal), [subject])
   const { value, error } = useLoaded((signal) => readVersion(subject, version, signal), [subject, version], 0)
@@ -58,8 +57,8 @@ function Versions({ subject, versions, route: { query }, listError, reload }: Ve
   return (
     <>
       <Head title={subject}>
-        <CompatibilityButton subject={subject} current={level.value} onDone={level.reload} />
-        {base.current !== undefined && <SchemaButton base={base.current} onDone={reload} />}
+        <CompatibilityButton subject={subject} current={level.value} />
+        {base.current !== undefined && <SchemaButton base={base.current} />}
       </Head>
       <Problem error={listError ?? error ?? (isDenied(level.error) ? undefined : level.error)} />
       <dl class="figures">

@@ -1,7 +1,7 @@
 /** The page of one user: password, tokens and ACLs. */
 import { useState } from 'preact/hooks'
 import type { TokenDescription } from '../../protocol/gen/tidemark/v1/access.ts'
-import { call, checked, type Json } from '../api/call.ts'
+import { call, CallError, checked, type Json } from '../api/call.ts'
 import { setPassword } from '../api/passwords.ts'
 import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
@@ -9,6 +9,7 @@ import { Dialog } from '../parts/dialog.tsx'
 import { Choice, PasswordField, TextField } from '../parts/field.tsx'
 import { numberOf, plural, time } from '../parts/format.ts'
 import { Figure, Head, Loading, Problem } from '../parts/notices.tsx'
+import { PreviewDialog } from '../parts/preview-dialog.tsx'
 import { go, hrefOf } from '../parts/route.ts'
 import { Secret } from '../parts/secret.tsx'
 import { type Column, Table } from '../parts/table.tsx'
@@ -30,16 +31,20 @@ const TOKENS: readonly Column<Token>[] = [
 
 type Change = 'password' | 'token' | 'remove' | { readonly revoked: Token }
 
+async function loadUser(user: string, signal?: AbortSignal): Promise<User> {
+  const [found] = (await call('Access', 'describeUsers', { users: [user] }, { signal })).users
+  return found?.error?.code === 'UNKNOWN_USER' ? found : checked(found)
+}
+
 export function UserPage({ user }: { readonly user: string }) {
-  const load = async (signal: AbortSignal): Promise<User | undefined> =>
-    (await call('Access', 'describeUsers', { users: [user] }, { signal })).users[0]
-  const { value, error, reload } = useLoaded(load, [user], 0)
+  const { value, error } = useLoaded((signal) => loadUser(user, signal), [user])
   const { canChange } = usePermissions()
   const [change, setChange] = useState<Change>()
   const [newToken, setNewToken] = useState('')
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const mayChange = canChange('alter', 'cluster')
   const isWildcard = user === '*'
+  const exists = !isWildcard && value.error === undefined
   const revoke: Column<Token> = {
     title: 'Actions',
     value: () => undefined,
@@ -49,11 +54,11 @@ export function UserPage({ user }: { readonly user: string }) {
       </button>
     ),
   }
-  const props = { user: value, onClose: () => setChange(undefined), onDone: reload }
+  const props = { user: value, onClose: () => setChange(undefined) }
   return (
     <>
       <Head title={isWildcard ? 'All users' : user}>
-        {mayChange && !isWildcard && (
+        {mayChange && exists && (
           <>
             <button type="button" onClick={() => setChange('password')}>
               New password …
@@ -61,13 +66,15 @@ export function UserPage({ user }: { readonly user: string }) {
             <button type="button" onClick={() => setChange('token')}>
               New token …
             </button>
-            <button type="button" onClick={() => setChange('remove')} disabled={value.error !== undefined}>
+            <button type="button" onClick={() => setChange('remove')}>
               Delete …
             </button>
           </>
         )}
       </Head>
-      {!isWildcard && (
+      <Problem error={error} />
+      {!isWildcard && !exists && <p class="notice warn">Unknown user: no password, token or ACL has this name.</p>}
+      {exists && (
         <>
           <dl class="figures">
             <Figure label="Password">{passwordOf(value)}</Figure>
@@ -96,15 +103,12 @@ export function UserPage({ user }: { readonly user: string }) {
 interface ChangeProps {
   readonly user: User
   readonly onClose: () => void
-  readonly onDone: () => void
 }
 
-function PasswordDialog({ user: { user, passwords }, onClose, onDone }: ChangeProps) {
+function PasswordDialog({ user: { user, passwords }, onClose }: ChangeProps) {
   const [password, setText] = useState('')
-  const change = async (): Promise<void> => {
-    await setPassword(user, password)
-    onDone()
-  }
+  const [ifAbsent] = useState(passwords.length === 0)
+  const change = (): Promise<void> => setPassword(user, password, { ifAbsent })
   return (
     <Dialog title={`New password for ${user}`} action="Set" onAction={change} onClose={onClose} isDisabled={password === ''}>
       <PasswordField label="Password" value={password} onValue={setText} />
@@ -116,13 +120,12 @@ function PasswordDialog({ user: { user, passwords }, onClose, onDone }: ChangePr
 const DAY_MS = 86_400_000
 const LIFETIMES = { 30: '30 days', 90: '90 days', 365: '1 year', 0: 'no expiry' } as const
 
-function TokenDialog({ user: { user }, onClose, onDone, onCreated }: ChangeProps & { readonly onCreated: (token: string) => void }) {
+function TokenDialog({ user: { user }, onClose, onCreated }: ChangeProps & { readonly onCreated: (token: string) => void }) {
   const [name, setName] = useState('')
   const [days, setDays] = useState('90')
   const create = async (): Promise<void> => {
     const expiresMs = days === '0' ? 0 : Date.now() + Number(days) * DAY_MS
     onCreated((await call('Access', 'createToken', { user, name, expiresMs })).token)
-    onDone()
   }
   return (
     <Dialog title={`New token for ${user}`} action="Create" onAction={create} onClose={onClose} isDisabled={name === ''}>
@@ -135,11 +138,8 @@ function TokenDialog({ user: { user }, onClose, onDone, onCreated }: ChangeProps
   )
 }
 
-function RevokeDialog({ user: { user }, token: { name }, onClose, onDone }: ChangeProps & { readonly token: Token }) {
-  const revoke = async (): Promise<void> => {
-    await call('Access', 'removeToken', { user, name })
-    onDone()
-  }
+function RevokeDialog({ user: { user }, token: { name }, onClose }: ChangeProps & { readonly token: Token }) {
+  const revoke = () => call('Access', 'removeToken', { user, name })
   return (
     <Dialog title={`Revoke ${name}`} action="Revoke" onAction={revoke} onClose={onClose} isDangerous confirmName={name}>
       <p>Clients that use this token are rejected within a second.</p>
@@ -147,17 +147,35 @@ function RevokeDialog({ user: { user }, token: { name }, onClose, onDone }: Chan
   )
 }
 
-function RemoveDialog({ user: { user, tokens, ruleCount }, onClose }: ChangeProps) {
-  const remove = async (): Promise<void> => {
+function RemoveDialog({ user: { user }, onClose }: ChangeProps) {
+  const remove = async (shown: User): Promise<void> => {
+    if (possessionsOf(await loadUser(user)) !== possessionsOf(shown))
+      throw new CallError('INVALID_UPDATE_VERSION', `The tokens or ACLs of ${user} have changed. Check them and confirm again.`)
     checked((await call('Access', 'removeUsers', { users: [user] })).users[0])
     go(hrefOf(['access']))
   }
-  return (
-    <Dialog title={`Delete ${user}`} action="Delete" onAction={remove} onClose={onClose} isDangerous confirmName={user}>
+  const present = (shown: User) => ({
+    effect: (
       <p>
-        {plural(tokens.length, 'token')} and {plural(numberOf(ruleCount), 'ACL')} will be deleted with the user. Clients authenticated as{' '}
-        {user} are rejected from then on.
+        {possessionsOf(shown)} will be deleted with the user. Clients authenticated as {user} are rejected from then on.
       </p>
-    </Dialog>
+    ),
+  })
+  return (
+    <PreviewDialog
+      title={`Delete ${user}`}
+      action="Delete"
+      preview={(signal) => loadUser(user, signal)}
+      keys={[user]}
+      present={present}
+      onAction={remove}
+      onClose={onClose}
+      isDangerous
+      confirmName={user}
+    />
   )
+}
+
+function possessionsOf({ tokens, ruleCount }: User): string {
+  return `${plural(tokens.length, 'token')} and ${plural(numberOf(ruleCount), 'ACL')}`
 }

@@ -27,12 +27,13 @@ export function passwordOf({ passwords }: User): string {
 }
 
 export function Users({ searchText }: { readonly searchText: string }) {
-  const { value, error } = useLoaded((signal) => call('Access', 'describeUsers', {}, { signal }), [], 0)
+  const { value, error } = useLoaded((signal) => call('Access', 'describeUsers', {}, { signal }), [])
   const { canChange } = usePermissions()
   const [isAdding, setAdding] = useState(false)
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   return (
     <>
+      <Problem error={error} />
       {canChange('alter', 'cluster') && (
         <div class="bar">
           <button type="button" onClick={() => setAdding(true)}>
@@ -58,7 +59,7 @@ function NewUser({ users, onClose }: { readonly users: readonly User[]; readonly
   const known = users.find((one) => one.user === user)
   const rules = numberOf(known?.ruleCount)
   const create = async (): Promise<void> => {
-    await setPassword(user, password)
+    await setPassword(user, password, { ifAbsent: true })
     go(hrefOf(['access', user]))
   }
   return (
