@@ -23,7 +23,7 @@ async function listed(page: Page, tab: string): Promise<string[]> {
   await page.getByRole('link', { name: tab, exact: true }).click()
   await page.locator('.tabs [aria-current]', { hasText: tab }).waitFor()
   const values: string[] = []
-  const next = page.getByRole('button', { name: 'Next', disabled: false })
+  const next = page.getByRole('button', { name: 'Next', exact: true, disabled: false })
   for (let number = 2; ; number++) {
     await page.locator('.table, div.empty').waitFor()
     values.push(...(await page.locator('td.wide code').allTextContents()))
