@@ -66,7 +66,7 @@ it('`tidemark mirror` manages a mirror between secured clusters, and never print
   expect.soft(await run('mirror list')).toMatch(/retrying +unknown/)
   expect(await run('mirror promote prod --force', 2)).toMatch(/orders +0 +retrying +4 +unknown [^]*are lost here[^]*pass --yes/)
   expect(await run('mirror promote prod --force --topic orders --yes')).toMatch(/last record\norders +0 +4 +\d{4}-/)
-  expect(await run('mirror list')).toMatch(/promoted *\n/)
+  expect(await run('mirror show prod')).toMatch(/orders +0 +promoted +4[ -]*\n/)
   await run('mirror delete prod --yes')
   await run('mirror show prod', 3)
 })
