@@ -88,7 +88,7 @@ async function loadGroup(name: string, signal: AbortSignal): Promise<Group> {
 type Change = 'reset' | 'delete'
 
 export function GroupPage({ group }: { readonly group: string }) {
-  const { value, error, reload } = useLoaded((signal) => loadGroup(group, signal), [group], 2000)
+  const { value, error } = useLoaded((signal) => loadGroup(group, signal), [group], 2000)
   const { canChange } = usePermissions({ group })
   const [change, setChange] = useState<Change>()
   /** The results of the last reset on this page, for Undo. */
@@ -103,7 +103,7 @@ export function GroupPage({ group }: { readonly group: string }) {
             Reset …
           </button>
         )}
-        <Pause group={group} isPaused={value.paused} onDone={reload} />
+        <Pause group={group} isPaused={value.paused} />
         {canChange('delete', 'group') && value.members.length === 0 && (
           <button type="button" onClick={() => setChange('delete')}>
             Delete …

@@ -7,7 +7,6 @@ import { PreviewDialog } from '../parts/preview-dialog.tsx'
 interface PauseProps {
   readonly group: string
   readonly isPaused: boolean
-  readonly onDone?: () => void
 }
 
 type Action = 'Pause' | 'Resume'
