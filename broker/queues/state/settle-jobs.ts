@@ -61,7 +61,14 @@ export function settle(
   return undefined
 }
 
-function applyOutcome(draft: Draft, job: Job, { offset, outcome }: Settlement, logStartOffset: number, nowMs: number, rules: LeaseRules): void {
+function applyOutcome(
+  draft: Draft,
+  job: Job,
+  { offset, outcome }: Settlement,
+  logStartOffset: number,
+  nowMs: number,
+  rules: LeaseRules,
+): void {
   const { totals } = draft
   switch (outcome.kind) {
     case 'done':
