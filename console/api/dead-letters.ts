@@ -208,13 +208,10 @@ export async function changeDeadLetters(
 }
 
 /** Requests the pages of each bound until the signal aborts. An empty bound covers all partitions. */
-async function* pagesOf(
-  { action, letters: _, ...change }: DeadLetterChange,
-  bounds: readonly string[],
-  dryRun: boolean,
-  signal: AbortSignal,
-) {
+async function* pagesOf(selection: DeadLetterChange, bounds: readonly string[], dryRun: boolean, signal: AbortSignal) {
+  const { action, letters: _, ...change } = selection
   for (const bound of bounds) {
+    const isWithinBound = (token: string): boolean => bound === '' || partitionOf(token) === partitionOf(bound)
     let pageToken = bound
     do {
       if (signal.aborted) return
@@ -223,7 +220,7 @@ async function* pagesOf(
       yield { page, bound }
       if (page.nextPageToken !== '' && page.nextPageToken === pageToken) await sleep(STALLED_MS)
       pageToken = page.nextPageToken
-    } while (pageToken !== '' && (bound === '' || partitionOf(pageToken) === partitionOf(bound)))
+    } while (pageToken !== '' && isWithinBound(pageToken))
   }
 }
 

@@ -86,7 +86,7 @@ export function MirrorPage({ name }: { readonly name: string }) {
         empty="No topics."
       />
       {ActionDialog && (
-        <ActionDialog mirror={mirror} onDone={(added = []) => setNotices([...notices, ...added])} onClose={() => setAction(undefined)} />
+        <ActionDialog mirror={mirror} onDone={(added) => setNotices([...notices, ...added])} onClose={() => setAction(undefined)} />
       )}
     </>
   )

@@ -21,7 +21,8 @@ async function openWithFree(freeBytes: number) {
   const checkSpace = async (): Promise<void> => {
     world.time.advance(1001)
     await turns()
-    void dir.health.missingBytes
+    // Reading the property starts a check.
+    Reflect.get(dir.health, 'missingBytes')
     await turns()
   }
   await checkSpace()

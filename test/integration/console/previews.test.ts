@@ -28,7 +28,7 @@ async function openDialog(page: Page, button: string): Promise<Locator> {
   return page.getByRole('dialog')
 }
 
-describe(SECURED_CLUSTER.name, () => {
+describe.each([SECURED_CLUSTER])('$name', () => {
   const deployment = shareConsole(SECURED_CLUSTER)
 
   async function filled(topic: string, count: number): Promise<Deployment> {

@@ -34,7 +34,7 @@ it('shows the lag of a mirror as unknown while it is paused or its source is dow
   await untilFigures(page, 'Statepromoted', 'Lag–', 'Time to catch up–')
 })
 
-describe(SECURED_CLUSTER.name, () => {
+describe.each([SECURED_CLUSTER])('$name', () => {
   const deployment = shareConsole(SECURED_CLUSTER)
 
   it('shows the record of a schedule, and no further run after its topic is deleted', async (context) => {

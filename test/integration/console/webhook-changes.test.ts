@@ -16,7 +16,7 @@ async function submit(page: Page, action: string, error?: string): Promise<void>
   await (error === undefined ? dialog.waitFor({ state: 'detached' }) : dialog.getByRole('alert').getByText(error).waitFor())
 }
 
-describe(SECURED_CLUSTER.name, () => {
+describe.each([SECURED_CLUSTER])('$name', () => {
   const deployment = shareConsole(SECURED_CLUSTER, { settings: ALLOW_RECEIVERS })
   afterEach(async () => {
     const { push } = deployment().tm.admin

@@ -58,7 +58,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await tx(worker, 'select')
     const [letters, messages] = [await collect(channel, 'dead'), await collect(worker, 'amqp')]
     await expect.poll(() => bodiesOf(messages)).toEqual(VALUES)
-    for (const [at, message] of messages.entries()) at === 0 ? worker.reject(message, false) : worker.ack(message)
+    for (const [at, message] of messages.entries())
+      if (at === 0) worker.reject(message, false)
+      else worker.ack(message)
     await tx(worker, 'commit')
     await expect.poll(() => bodiesOf(letters)).toEqual(['0'])
     const stomp = await stompTo(cluster())

@@ -18,8 +18,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const cluster = await deploy()
     const { groups } = cluster.tm.admin
     await cluster.createTopic('orders', { partitions: 1 })
-    const write = async () => void (await cluster.tm.producer().send('orders', { value: 'x' }))
-    const rewind = async () => void (await groups.resetOffsets('billing', 'earliest', { topics: [{ topic: 'orders' }] }))
+    const write = async () => {
+      await cluster.tm.producer().send('orders', { value: 'x' })
+    }
+    const rewind = async () => {
+      await groups.resetOffsets('billing', 'earliest', { topics: [{ topic: 'orders' }] })
+    }
     await write()
     await rewind()
     expect(await groups.resetOffsets('billing', 'latest', { confirm: write })).toMatchObject([{ previous: 0n, offset: 1n }])

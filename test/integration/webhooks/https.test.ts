@@ -10,9 +10,11 @@ import { ALLOW_RECEIVERS } from './push-support.ts'
 
 it.for(TOPOLOGIES)('sends records over HTTPS only once the certificate names the host ($name)', async ({ deploy }) => {
   const bodies: string[] = []
-  const server = createServer(certificate({ commonName: 'other.test', hosts: ['other.test'] }), async (request, response) => {
-    bodies.push(await text(request))
-    response.end()
+  const server = createServer(certificate({ commonName: 'other.test', hosts: ['other.test'] }), (request, response) => {
+    void text(request).then((body) => {
+      bodies.push(body)
+      response.end()
+    })
   })
   onTestFinished(() => server.close().closeAllConnections())
   await once(server.listen(0, '127.0.0.1'), 'listening')
