@@ -23,8 +23,6 @@ import { hrefOf, setQuery, useRoute } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
 import { ChangeDialog, Outcome, type OutcomeProps } from './dead-letter-dialog.tsx'
 
-export { SKIPPED } from './dead-letter-dialog.tsx'
-
 /** Maximum number of failure reasons that get their own Redrive and Drop buttons. */
 const REASONS_MAX = 20
 

@@ -8,7 +8,7 @@ import type { QueueName } from '../api/queues.ts'
 import { usePermissions } from '../api/session.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { go, hrefOf } from '../parts/route.ts'
-import { SKIPPED } from './dead-letters.tsx'
+import { SKIPPED } from './dead-letter-dialog.tsx'
 
 type Action = 'Retry' | 'Run now' | 'Cancel job'
 
