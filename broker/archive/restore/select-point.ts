@@ -4,8 +4,9 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { countOffsets } from '../../../protocol/offset-gaps.ts'
 import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import type { ArchivedTopic, Catalog } from '../catalog.ts'
+import { listDiverged } from '../diverged.ts'
 import { ifCorrupt } from '../documents.ts'
-import { type PointName, pointKey, restoredFromKey } from '../layout.ts'
+import { type PointName, pointKey, restoredFromKey, snapshotKey } from '../layout.ts'
 import { ManifestIndex } from '../manifest-index.ts'
 import { listPoints } from '../points/series.ts'
 import type { ArchiveServices } from '../services.ts'
@@ -53,7 +54,11 @@ export async function clusterPoint(
 
 /** A restore of the newest records has at least what this point has. It is the way around a damaged point, which is therefore ignored. */
 export async function newestPoint({ stores }: ArchiveServices, catalog: Catalog, signal: AbortSignal): Promise<PointSource | undefined> {
-  const name = (await listPoints(catalog.store, catalog.clusterId, signal)).at(-1)
+  const { store, clusterId, image } = catalog
+  // An operator has selected the metadata from before a rollback, whereas the newest point belongs to the history after it.
+  const snapshot = snapshotKey(clusterId, image.version)
+  if ((await listDiverged(store, clusterId, signal)).some((name) => snapshot.endsWith(`/${name}`))) return undefined
+  const name = (await listPoints(store, clusterId, signal)).at(-1)
   return name && PointSource.open(catalog, stores, name, signal).catch(ifCorrupt)
 }
 
