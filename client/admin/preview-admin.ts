@@ -3,6 +3,7 @@ import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import type { ChangePreview } from '../../protocol/gen/tidemark/v1/previews.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkCall, checkKnown } from '../known-options.ts'
+import { checkQueueName } from '../queue/settings.ts'
 import { nameOf, type TopicName } from '../topic.ts'
 import type { UnaryCalls } from '../transport/transport.ts'
 import type { AdminCall } from './admin-call.ts'
@@ -59,7 +60,8 @@ export class PreviewAdmin {
     options: AdminCall & { readonly freeDedupe?: boolean } = {},
   ): Promise<PreviewedChange<number>> {
     checkKnown(options, { freeDedupe: true, signal: true }, 'previews.purgeQueue')
-    const request = { topic: nameOf(queue.topic), group: queue.group, freeDedupe: options.freeDedupe ?? false }
+    const { topic, group } = checkQueueName({ ...queue, topic: nameOf(queue?.topic) })
+    const request = { topic, group, freeDedupe: options.freeDedupe ?? false }
     return previewed(await this.#client.call('purgeQueue', request, { signal: options.signal }), async (confirm, call) => {
       return (await confirmed(this.#client, 'purgeQueue', { ...request, confirm }, call)).purged
     })

@@ -87,6 +87,12 @@ async function useQueue({ tm, queue }: Handles, collect: Collect): Promise<void>
   await queue.result({ partition: 0, offset: 1n }).catch(collect)
   await expect.poll(() => queues.deadLetters.list(QUEUE, { onLetter: collect })).toMatchObject({ count: 2 })
   await queues.reset(QUEUE, 'earliest', { dryRun: true })
+  const { previews } = tm.admin
+  await Promise.all([
+    previews.purgeQueue(QUEUE),
+    previews.deleteTopic(QUEUE.topic),
+    previews.alterConfigs(QUEUE.topic, { reset: ['durability'] }),
+  ])
   await queues.purgeCompletely(QUEUE)
   const onLetter = (letter: unknown): void => expect(roundTrip(letter)).toMatchObject({ origin: { topic: 'orders' }, reason: 'invalid' })
   await queues.deadLetters.drop(QUEUE, { max: 1, onLetter })
