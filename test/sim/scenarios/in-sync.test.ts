@@ -219,7 +219,7 @@ describe('health', () => {
       await s.untilInSync(a, b)
       await s.until('the leader says so', () => reasonsOf(s, a).includes('UNDER_REPLICATED'))
       await s.advance(10_000)
-      expect(all.map((id) => reasonsOf(s, id))).toEqual([['UNDER_REPLICATED'], [], ['NODE_DEGRADED'], []])
+      expect(all.map((id) => reasonsOf(s, id))).toEqual([['UNDER_REPLICATED'], [], ['NOT_SERVING', 'NODE_DEGRADED'], []])
       s.cluster.network.heal()
       await s.untilInSync(a, b, c)
       await s.until('all is well', () => all.every((id) => reasonsOf(s, id).length === 0))
