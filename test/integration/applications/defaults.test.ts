@@ -48,17 +48,18 @@ class Shop {
   readonly readers = { billing: new Reader(), mailers: new Reader(), search: new Reader(), accounts: new Reader() }
   readonly monthly = new Reader()
   readonly #tm: Tidemark
-  readonly #kafka: Producer
+  readonly #entry: TestNode
   readonly #chance: Chance
 
-  constructor(tm: Tidemark, kafka: Producer, chance: Chance) {
+  constructor(tm: Tidemark, entry: TestNode, chance: Chance) {
     this.#tm = tm
-    this.#kafka = kafka
+    this.#entry = entry
     this.#chance = chance
   }
 
   /** Writes orders and addresses with the library and the Kafka producer, and adds an invoice job for each order. */
   async sell(): Promise<void> {
+    const kafka = await connectKafka(this.#entry)
     for (let count = 20 + this.#chance() * 20; count > 0; count--) {
       const key = `customer-${Math.floor(this.#chance() * CUSTOMERS)}`
       const id = FIRST_ID + BigInt(this.ids.length)
@@ -68,8 +69,8 @@ class Shop {
         await this.#tm.producer().send(Orders, { key, value: { id } })
         await this.#tm.producer().send(Addresses, { key, value: address })
       } else {
-        await this.#kafka.send({ topic: Orders.name, messages: [{ key, value: `{"id":${id}}` }] })
-        await this.#kafka.send({ topic: Addresses.name, messages: [{ key, value: address }] })
+        await kafka.send({ topic: Orders.name, messages: [{ key, value: `{"id":${id}}` }] })
+        await kafka.send({ topic: Addresses.name, messages: [{ key, value: address }] })
       }
       await this.#tm.queue(Invoices, { group: 'printers' }).add({ id })
       this.ids.push(`${id}`)
@@ -129,9 +130,10 @@ async function createNodes(): Promise<[TestNode, TestNode, TestNode]> {
   return created as [TestNode, TestNode, TestNode]
 }
 
+/** Idempotence is the default of Kafka's own producer. Without it, KafkaJS writes a record again if its leader moves before the response. */
 async function connectKafka({ address }: TestNode): Promise<Producer> {
   const kafka = new Kafka({ brokers: [address], logLevel: logLevel.NOTHING })
-  const producer = kafka.producer({ createPartitioner: Partitioners.DefaultPartitioner })
+  const producer = kafka.producer({ createPartitioner: Partitioners.DefaultPartitioner, idempotent: true })
   await producer.connect()
   onTestFinished(() => producer.disconnect())
   return producer
@@ -173,7 +175,7 @@ it.each(SEEDS)('loses, skips and misdirects nothing with default settings (seed 
   for (const name of [Orders, Ledger, Invoices]) await tm.admin.createTopic(name, { partitions: 6 })
   await tm.admin.createTopic(Addresses, { partitions: 6, configs: { 'cleanup.policy': 'compact' } })
   await tm.admin.routes.create('to-ledger', { from: Orders, to: Ledger })
-  const shop = new Shop(tm, await connectKafka(first), chanceOf(seed))
+  const shop = new Shop(tm, first, chanceOf(seed))
 
   await shop.operate(async () => {
     await shop.sell()
