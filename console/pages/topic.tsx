@@ -2,6 +2,7 @@
 import { useState } from 'preact/hooks'
 import type { ConfigEntry } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { call, checked, type Json } from '../api/call.ts'
+import { sleep } from '../api/failures.ts'
 import { describedGroups, type Group } from '../api/nodes.ts'
 import { usePermissions } from '../api/session.ts'
 import { type Partition, recordsOf, type Topic, topicNamed } from '../api/topics.ts'
@@ -248,7 +249,7 @@ function SettingDialog({ topic, entry: { key, value, defaultValue, text }, onClo
   const [draft, setDraft] = useState(value)
   const request = { topic, ...(draft === defaultValue ? { reset: [key] } : { set: { [key]: draft } }) }
   const preview = async (signal: AbortSignal): Promise<Previewed> => {
-    await new Promise((resolve) => setTimeout(resolve, DEBOUNCE_MS))
+    await sleep(DEBOUNCE_MS)
     return call('Previews', 'alterTopic', request, { signal })
   }
   return (
