@@ -29,7 +29,7 @@ async function openWithFree(freeBytes: number) {
   return { world, orders, state, checkSpace, left: () => (files.capacityBytes - files.usedBytes) / RESERVE }
 }
 
-/** Appends until the log refuses, while the clock stands still. */
+/** Appends until the log refuses, without advancing the clock. */
 async function fill(log: PartitionLog, usesReserve = false): Promise<void> {
   const appendForever = async (): Promise<void> => {
     for (;;) {

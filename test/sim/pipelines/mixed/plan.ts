@@ -52,9 +52,9 @@ export type Step = keyof typeof STEPS
 
 export interface MixedPlan {
   readonly features: readonly Feature[]
-  /** Of each cluster. */
+  /** The number of nodes in each cluster. */
   readonly nodeCount: number
-  /** Of the topic `ledger`. */
+  /** The number of partitions of the topic `ledger`. */
   readonly partitions: number
   /** The `x-max-length` of the queue `limited`. */
   readonly lengthMax: number
