@@ -2,15 +2,15 @@
  * Combines the services of a node with the coordinators of its features. `node/server.ts` creates it. The transports pass it to the
  * operations, each of which declares only the services that it uses (see `membership/services.ts`).
  */
-import type { ActiveController } from '../controller/active-controller.ts'
+import type { ActiveController } from '../controller/requests/active-controller.ts'
 import type { AccessChange } from '../controller/metadata/access.ts'
 import { levelOf } from '../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../controller/metadata/image.ts'
 import { isRevocation } from '../controller/metadata/revoked-sessions.ts'
-import type { MetadataView } from '../controller/metadata-view.ts'
-import type { DeleteTopicsRequest, TopicResults } from '../controller/requests.ts'
+import type { MetadataView } from '../controller/feed/metadata-view.ts'
+import type { DeleteTopicsRequest, TopicResults } from '../controller/requests/requests.ts'
 import { TidemarkError } from '../protocol/errors.ts'
-import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC, SCHEDULED_TOPIC, SCHEMAS_TOPIC } from '../protocol/internal-topics.ts'
+import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC, SCHEDULED_TOPIC, SCHEMAS_TOPIC } from '../protocol/naming/internal-topics.ts'
 import { Lazy } from '../runtime/lazy.ts'
 import type { Runtime } from '../runtime/runtime.ts'
 import { type Access, FULL_ACCESS } from './access/access.ts'

@@ -1,7 +1,7 @@
 /** The CLI entry point: registers the commands and reports errors. Commands load their dependencies lazily. */
 import { Command, CommanderError, Option } from 'commander'
 import { ERRORS, TidemarkError } from '../protocol/errors.ts'
-import { printable } from '../protocol/printable.ts'
+import { printable } from '../protocol/text/printable.ts'
 import { VERSION } from '../protocol/version.ts'
 import { BOOTSTRAP_DEFAULT, INTERRUPT_GRACE_MS, COMMANDS_WITHOUT_CONTEXT } from './connection/connect.ts'
 import { EXIT, exitCodeOf } from './terminal/exit-codes.ts'

@@ -1,7 +1,7 @@
 /** The entry point of the library: `connect` and the `Tidemark` client that it returns. */
 import { isRegExp } from 'node:util/types'
 import { TidemarkError } from '../protocol/errors.ts'
-import { type Duration, parseDuration } from '../protocol/units.ts'
+import { type Duration, parseDuration } from '../protocol/text/units.ts'
 import { emitWarning, environmentVariable, nodeClock, nodeRandom, nodeTimers } from '../runtime/node.ts'
 import { parseBootstrap } from './addresses.ts'
 import { Admin } from './admin/admin.ts'

@@ -1,5 +1,5 @@
 /** Requests to a group's coordinator, with coordinator discovery and retries across failovers. */
-import { formatAddress } from '../protocol/addresses.ts'
+import { formatAddress } from '../protocol/naming/addresses.ts'
 import { fromErrorDetail } from '../protocol/grpc/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import type { ClusterClient } from './cluster-client.ts'

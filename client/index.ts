@@ -2,8 +2,8 @@
 export type { CompressionName } from '../protocol/compression/compression.ts'
 export { type ErrorCode, ERRORS, type Outcome, type RecordPlace, TidemarkError } from '../protocol/errors.ts'
 export type { Durability, PartitionerName } from '../protocol/settings/topic-config.ts'
-export type { Time } from '../protocol/times.ts'
-export type { Duration, Size } from '../protocol/units.ts'
+export type { Time } from '../protocol/text/times.ts'
+export type { Duration, Size } from '../protocol/text/units.ts'
 export { VERSION } from '../protocol/version.ts'
 export type {
   Admin,
@@ -218,7 +218,7 @@ export type {
   TransactionRef,
   UnavailablePartition,
 } from './admin/transaction-admin.ts'
-export type { TransactionState } from '../protocol/transaction-states.ts'
+export type { TransactionState } from '../protocol/transactions/states.ts'
 export type { Transaction, TransactionOptions, TransactionRecord } from './transactions/types.ts'
 export type {
   Acks,

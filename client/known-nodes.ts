@@ -3,7 +3,7 @@
  * node until it fails or appears to be partitioned from the cluster, and then switches to the next.
  */
 import type { NodeDescription } from '../protocol/gen/tidemark/v1/cluster.ts'
-import { formatAddress } from '../protocol/addresses.ts'
+import { formatAddress } from '../protocol/naming/addresses.ts'
 
 /**
  * How long a node may return no new metadata before the client switches to another, in case the node is cut off from the cluster. A

@@ -1,6 +1,6 @@
 /** Rejects unknown option names and values. Otherwise a misspelled option would silently fall back to its default. */
 import { TidemarkError } from '../protocol/errors.ts'
-import { nearestName } from '../protocol/nearest-name.ts'
+import { nearestName } from '../protocol/naming/nearest-name.ts'
 import { checkNames, checkSignal, describeType, isObject } from './arguments.ts'
 
 /** The set of valid option names. The type ensures that it is complete. */

@@ -6,7 +6,7 @@
  * failure of any node. When the metadata changes, it asks that witness where the overdue requests belong, and abandons those whose leader
  * has moved. A witness has at most one poll and one lookup in flight, and nothing is resent to a node that is merely slow.
  */
-import { splitAddress } from '../protocol/addresses.ts'
+import { splitAddress } from '../protocol/naming/addresses.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { type RetryRuntime, sleep } from '../protocol/retry.ts'
 import { linkAbort } from '../runtime/abort.ts'

@@ -2,7 +2,7 @@
 import type { RecordView } from '../protocol/records/batch-reader.ts'
 import { crc32c } from '../protocol/records/crc32c.ts'
 import { TidemarkError } from '../protocol/errors.ts'
-import type { Filter, Verdict } from '../protocol/filter.ts'
+import type { Filter, Verdict } from '../protocol/records/filter.ts'
 import { decodeField, placeOf, usesContext } from './serialization.ts'
 import type { ContextCodec, TopicRef } from './topic.ts'
 

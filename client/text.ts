@@ -1,7 +1,7 @@
 /** Converts between strings and UTF-8. `Buffer` would replace what it cannot convert with U+FFFD, whereas these functions throw. */
 import { isUtf8 } from 'node:buffer'
 import { isUint8Array } from 'node:util/types'
-import { utf8Bytes } from '../protocol/buffers.ts'
+import { utf8Bytes } from '../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { describeType } from './arguments.ts'
 

@@ -11,7 +11,7 @@ import type { DescribeTopicsRequest, DescribeTopicsResponse, TopicDescription } 
 import { FIELDS_MAX } from '../protocol/grpc/request-bounds.ts'
 import type { PartitionerName } from '../protocol/settings/topic-config.ts'
 import type { Clock } from '../runtime/runtime.ts'
-import { formatAddress } from '../protocol/addresses.ts'
+import { formatAddress } from '../protocol/naming/addresses.ts'
 import { batchRecordsMax } from '../protocol/jobs/backlog.ts'
 import { inRequests } from './transport/transport.ts'
 

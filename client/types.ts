@@ -1,8 +1,8 @@
 /** Public option and record types of the client. Offsets are `bigint`. Timestamps are Unix time in milliseconds. */
 import type { CompressionName } from '../protocol/compression/compression.ts'
 import type { RecordJson } from '../protocol/json/record-json.ts'
-import type { Time } from '../protocol/times.ts'
-import type { Duration, Size } from '../protocol/units.ts'
+import type { Time } from '../protocol/text/times.ts'
+import type { Duration, Size } from '../protocol/text/units.ts'
 import type { TidemarkError } from '../protocol/errors.ts'
 
 /** The value of a header. A string is stored as UTF-8. */

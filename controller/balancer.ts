@@ -10,7 +10,7 @@ import { TidemarkError } from '../protocol/errors.ts'
 import type { SpaceReport } from '../protocol/gen/tidemark/v1/controller.ts'
 import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
 import type { Log } from '../runtime/runtime.ts'
-import { machineOf } from './machines.ts'
+import { machineOf } from './metadata/machines.ts'
 import { drainReplicas, fillNodes, preferLeaders } from './metadata/balancing.ts'
 import { BYPASSED_PARTITIONS_MAX, bypassDegraded } from './metadata/degradation.ts'
 import type { MetadataDelta, MetadataImage } from './metadata/image.ts'
@@ -21,7 +21,7 @@ import { awaitedByInternalTopics, raiseInternal } from './metadata/raise-interna
 import { raiseReplicas } from './metadata/raise-replicas.ts'
 import { spreadRacks } from './metadata/spread-racks.ts'
 import { REPLICAS_USUAL } from './metadata/topic-defaults.ts'
-import type { NodeSessions } from './node-sessions.ts'
+import type { NodeSessions } from './liveness/node-sessions.ts'
 
 /** The approximate number of partitions that one batch changes when several nodes are fenced. */
 const FENCED_PARTITIONS_MAX = 10_000

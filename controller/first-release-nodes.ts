@@ -8,7 +8,7 @@
 import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
 import { upgradeRequired } from './metadata/feature-levels.ts'
 import type { MetadataImage } from './metadata/image.ts'
-import type { HeartbeatRequest } from './requests.ts'
+import type { HeartbeatRequest } from './requests/requests.ts'
 
 type RecordKind = NonNullable<MetadataRecord['record']>['$case']
 

@@ -17,9 +17,9 @@ import {
   validateProducedBatch,
 } from '../protocol/records/batch-header.ts'
 import { TidemarkError } from '../protocol/errors.ts'
-import { isoOf, formatTimeSpan, timestampUnitProblem } from '../protocol/times.ts'
+import { isoOf, formatTimeSpan, timestampUnitProblem } from '../protocol/text/times.ts'
 import { isCompacted, type TopicConfig } from '../protocol/settings/topic-config.ts'
-import { formatDuration } from '../protocol/units.ts'
+import { formatDuration } from '../protocol/text/units.ts'
 import type { SharedTime } from '../runtime/shared-time.ts'
 import type { AppendDecompressor } from './append-decompressor.ts'
 import { follows } from './segments/batch-walk.ts'

@@ -8,7 +8,7 @@
  * message is freed with its last batch instead.
  */
 import { isArrayBuffer } from 'node:util/types'
-import { detachSlice, totalBytes } from '../protocol/buffers.ts'
+import { detachSlice, totalBytes } from '../protocol/bytes/buffers.ts'
 
 export interface Allocation {
   readonly memory: ArrayBufferLike

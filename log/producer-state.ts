@@ -18,7 +18,7 @@
 import { isTransactional, readAttributes, sequenceAfter } from '../protocol/records/batch-header.ts'
 import { crc32c } from '../protocol/records/crc32c.ts'
 import { TidemarkError } from '../protocol/errors.ts'
-import { DUPLICATE_WINDOW } from '../protocol/ids.ts'
+import { DUPLICATE_WINDOW } from '../protocol/naming/ids.ts'
 import { TransactionState } from './transactions/transaction-state.ts'
 
 /** A producer's state expires after this long without an append, unless it has an open transaction. */

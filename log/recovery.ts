@@ -31,7 +31,7 @@ import { isLate, type Segment, type SegmentParts } from './segments/segment.ts'
 import { checkBegin, checkEnd, corruptLogError, findSegments, readCheckpoint, withoutCheckpoint } from './segments/segment-files.ts'
 import { TimeIndex } from './segments/time-index.ts'
 import { findWideGaps } from './wide-gaps.ts'
-import type { Gaps } from '../protocol/offset-gaps.ts'
+import type { Gaps } from '../protocol/records/offset-gaps.ts'
 
 export interface RecoveredLog {
   /** The segments, sorted by offset; the last one is the active segment. Empty for a new partition. */

@@ -4,7 +4,7 @@
  */
 import { readLastOffset } from '../protocol/records/batch-header.ts'
 import { splitBatches } from '../protocol/records/batch-reader.ts'
-import { totalBytes } from '../protocol/buffers.ts'
+import { totalBytes } from '../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { replaceFileWith } from '../runtime/atomic-file.ts'
 import type { FileHandle, Runtime, Timer } from '../runtime/runtime.ts'

@@ -3,7 +3,7 @@
  * gaps follow from the segments, so they need no storage.
  */
 import { TidemarkError } from '../protocol/errors.ts'
-import type { Gaps } from '../protocol/offset-gaps.ts'
+import type { Gaps } from '../protocol/records/offset-gaps.ts'
 import { readLastOffset } from '../protocol/records/batch-header.ts'
 import { splitBatches } from '../protocol/records/batch-reader.ts'
 import { RELATIVE_OFFSET_MAX, type Segment } from './segments/segment.ts'

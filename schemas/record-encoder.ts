@@ -2,7 +2,7 @@
 import { isUtf8 } from 'node:buffer'
 import { TidemarkError } from '../protocol/errors.ts'
 import type { PartInput, RecordContent } from '../protocol/json/record-input.ts'
-import { markOf } from '../protocol/text-files.ts'
+import { markOf } from '../protocol/text/text-files.ts'
 import { type Frame, frameOf, framePrefix, SCHEMA_ID_HEADERS, type SchemaId } from './framing.ts'
 import type { EncodedPayload, PayloadInput } from './payload-encoding.ts'
 import type { Subject, TopicSubjects } from './topic-subjects.ts'

@@ -5,7 +5,7 @@
 import type { Broker } from '../broker/broker.ts'
 import { Draft } from '../broker/queues/state/draft.ts'
 import type { Job, QueueRecord, QueueState } from '../broker/queues/state/queue-state.ts'
-import { QUEUE_STATE_TOPIC, SCHEDULED_TOPIC } from '../protocol/internal-topics.ts'
+import { QUEUE_STATE_TOPIC, SCHEDULED_TOPIC } from '../protocol/naming/internal-topics.ts'
 
 export class NodeWaits {
   readonly #broker: Broker

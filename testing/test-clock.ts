@@ -7,7 +7,7 @@ import { inspect } from 'node:util'
 import type { Broker } from '../broker/broker.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { sleep } from '../protocol/retry.ts'
-import { type Duration, durationAmbiguity, parseDuration } from '../protocol/units.ts'
+import { type Duration, durationAmbiguity, parseDuration } from '../protocol/text/units.ts'
 import { nodeClock, nodeTimers } from '../runtime/node.ts'
 import { NodeWaits } from './node-waits.ts'
 

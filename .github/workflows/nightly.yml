@@ -24,7 +24,7 @@ jobs:
           - name: faults
             command: npm run test:faults
           - name: kafka
-            command: for suite in main compare streams racks migrate; do node scripts/run.mjs "test/kafka-clients/$suite.ts"; done
+            command: for suite in main compare streams racks migrate; do node scripts/run.mjs "test/interop/kafka-clients/$suite.ts"; done
           - name: soak
             command: npm run soak -- --minutes 120
     uses: ./.github/workflows/suite.yml

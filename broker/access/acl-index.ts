@@ -12,7 +12,7 @@
 import type { AccessChange } from '../../controller/metadata/access.ts'
 import { companionSources, truncatedCompanionSource } from '../../protocol/jobs/companion-topics.ts'
 import type { Acl } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { isInternalTopic } from '../../protocol/internal-topics.ts'
+import { isInternalTopic } from '../../protocol/naming/internal-topics.ts'
 import { type AclOperation, ANONYMOUS, type ResourceType } from './access.ts'
 import { includesHost } from './acl-hosts.ts'
 

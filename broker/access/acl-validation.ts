@@ -1,7 +1,7 @@
 /** Refuses ACLs and user names that would be stored successfully and then have no effect. */
 import type { Acl } from '../../controller/metadata/access.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { topicNameProblem } from '../../protocol/names.ts'
+import { topicNameProblem } from '../../protocol/naming/names.ts'
 import { ACL_OPERATIONS, CLUSTER_NAME, RESOURCE_TYPES } from './access.ts'
 import { isAddressOrNetwork } from './acl-hosts.ts'
 

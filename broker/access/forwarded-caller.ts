@@ -5,7 +5,7 @@
  */
 import { createHash } from 'node:crypto'
 import { type AccessEntry, AccessRecord, accessKey } from '../../controller/metadata/access.ts'
-import type { MetadataView } from '../../controller/metadata-view.ts'
+import type { MetadataView } from '../../controller/feed/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type Access, FULL_ACCESS, NODE_ACCESS } from './access.ts'
 import type { AccessControl } from './access-control.ts'

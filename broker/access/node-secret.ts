@@ -6,7 +6,7 @@
 import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
 import * as grpc from '@grpc/grpc-js'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { NODE_PROOF_HEADER } from '../../protocol/forwarding.ts'
+import { NODE_PROOF_HEADER } from '../../protocol/grpc/forwarding.ts'
 import type { Dial } from '../../protocol/grpc/grpc-dial.ts'
 import type { Files } from '../../runtime/runtime.ts'
 import type { AuthSettings } from '../config/node-config.ts'

@@ -1,6 +1,6 @@
 /** Reads a file that contains one secret, ignoring a byte order mark and trailing line breaks. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { decodeSecret } from '../../protocol/text-files.ts'
+import { decodeSecret } from '../../protocol/text/text-files.ts'
 import type { Files } from '../../runtime/runtime.ts'
 import { readSmallFile } from '../../runtime/small-file.ts'
 

@@ -1,5 +1,5 @@
 /** The archive service of a node. It schedules the work of the partitions that the node leads, and reports its progress. */
-import { enableFeature } from '../../controller/enable-feature.ts'
+import { enableFeature } from '../../controller/requests/enable-feature.ts'
 import { levelOf } from '../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { TidemarkError } from '../../protocol/errors.ts'

@@ -1,5 +1,5 @@
 /** Sends the archive commits of all partitions of a node to the controller, with one request in flight. */
-import type { CommitArchivesResponse } from '../../controller/requests.ts'
+import type { CommitArchivesResponse } from '../../controller/requests/requests.ts'
 import type { ArchiveCommit } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { NodeServices } from '../membership/services.ts'
 

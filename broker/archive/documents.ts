@@ -5,7 +5,7 @@
  * document = "TDMA", uint16 format version, uint32 CRC-32C of the message, protobuf message
  * ```
  */
-import { asBuffer } from '../../protocol/buffers.ts'
+import { asBuffer } from '../../protocol/bytes/buffers.ts'
 import { crc32c } from '../../protocol/records/crc32c.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ObjectStore } from './store/object-store.ts'

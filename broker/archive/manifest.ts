@@ -2,7 +2,7 @@
 import { type ArchiveState, EMPTY_ARCHIVE } from '../../controller/metadata/archives.ts'
 import type { Extent, Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import type { EpochStart } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { countOffsets } from '../../protocol/offset-gaps.ts'
+import { countOffsets } from '../../protocol/records/offset-gaps.ts'
 import { topicIdOfKey } from './layout.ts'
 
 /** The number of leader epochs for which readers can detect a truncation below the start of the local log. */

@@ -2,7 +2,7 @@
 import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
-import { TRANSACTION_STATE_TOPIC } from '../../protocol/internal-topics.ts'
+import { TRANSACTION_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 import type { PointCoverage } from './points/steps.ts'
 

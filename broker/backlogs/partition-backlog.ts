@@ -3,7 +3,7 @@
  * therefore overestimates the backlog.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { countOffsets } from '../../protocol/offset-gaps.ts'
+import { countOffsets } from '../../protocol/records/offset-gaps.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { BacklogWriter } from '../records/backlog-check.ts'

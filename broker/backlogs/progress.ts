@@ -1,6 +1,6 @@
 /** Requests the progress of the queues and consumer groups that count toward a topic's backlog from their coordinators. */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
-import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
+import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { sqsGroupOf } from '../../protocol/jobs/queue-rules.ts'
 import { allOf } from '../../runtime/concurrently.ts'
 import { fetchOffsets, type GroupsDeps, type RemoteGroups } from '../groups/operations/groups.ts'

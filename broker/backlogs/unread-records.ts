@@ -1,5 +1,5 @@
 /** Counts the committed records that a group has not read in a partition with transactions. Reads each batch once, and only its header. */
-import { countOffsets } from '../../protocol/offset-gaps.ts'
+import { countOffsets } from '../../protocol/records/offset-gaps.ts'
 import { readLastOffset, readRecordCount } from '../../protocol/records/batch-header.ts'
 import { readPartition } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'

@@ -3,10 +3,10 @@
  *
  * Precedence: flags, environment, configuration file, defaults.
  */
-import { formatAddress } from '../../protocol/addresses.ts'
+import { formatAddress } from '../../protocol/naming/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { nearestName } from '../../protocol/nearest-name.ts'
-import { durationAmbiguity } from '../../protocol/units.ts'
+import { nearestName } from '../../protocol/naming/nearest-name.ts'
+import { durationAmbiguity } from '../../protocol/text/units.ts'
 import { parseRegistryUrl } from '../../schemas/http-transport.ts'
 import { checkKmsKey, checkStorageClass, parseArchiveEndpoint, parseArchiveRegion, parseArchiveUrl } from './archive-url.ts'
 import type { GroupSettings, Limits, NodeConfig, OidcSettings, QueueSettings, TlsSettings } from './node-config.ts'

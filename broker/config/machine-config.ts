@@ -1,7 +1,7 @@
 /** Derives the settings of each node of `serve --cores` from the one configuration of the machine. */
-import { CORES_MAX, machineNodeIds, nodeCountFor } from '../../controller/machines.ts'
+import { CORES_MAX, machineNodeIds, nodeCountFor } from '../../controller/metadata/machines.ts'
 import { ADDITIONAL_NODES_DIRECTORY } from '../../log/file-names.ts'
-import { formatAddress } from '../../protocol/addresses.ts'
+import { formatAddress } from '../../protocol/naming/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type ConfigSource, type ConfigSources, environmentName, type LoadedConfig, loadNodeConfig } from './config.ts'
 import type { NodeConfig } from './node-config.ts'

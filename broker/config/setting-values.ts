@@ -1,6 +1,6 @@
 /** The types of node settings and their parsers. Sizes are parsed to bytes, durations to milliseconds. */
 import { isIP } from 'node:net'
-import { CORES_MAX } from '../../controller/machines.ts'
+import { CORES_MAX } from '../../controller/metadata/machines.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { parseSetting, type SettingType } from '../../protocol/settings/setting-types.ts'
 

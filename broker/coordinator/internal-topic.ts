@@ -1,11 +1,11 @@
 /** An internal topic that stores a coordinator's state. It is created on first use. Each key hashes to one of its partitions. */
-import type { ActiveController } from '../../controller/active-controller.ts'
-import { machineCount } from '../../controller/machines.ts'
+import type { ActiveController } from '../../controller/requests/active-controller.ts'
+import { machineCount } from '../../controller/metadata/machines.ts'
 import type { PartitionMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
 import { undrainedBrokers } from '../../controller/metadata/lookup.ts'
-import type { MetadataView } from '../../controller/metadata-view.ts'
+import type { MetadataView } from '../../controller/feed/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { partitionForKey } from '../../protocol/partitioner.ts'
+import { partitionForKey } from '../../protocol/records/partitioner.ts'
 import type { NodeConfig } from '../config/node-config.ts'
 
 /** How long to wait for a topic that another node created to appear in this node's metadata. */
@@ -19,7 +19,7 @@ const SHARDS_PER_BROKER = 2
 const SHARDS_MIN = 12
 
 export interface InternalTopicParts {
-  /** One of the topics in `protocol/internal-topics.ts`. */
+  /** One of the topics in `protocol/naming/internal-topics.ts`. */
   readonly name: string
   readonly view: MetadataView
   readonly controller: Pick<ActiveController, 'send'>

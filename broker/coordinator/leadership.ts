@@ -2,7 +2,7 @@
  * Tracks which partitions of an internal topic this node leads, and keeps one shard open for each. A shard is valid for one leader epoch. It
  * is closed when leadership ends, and replaced after a failure.
  */
-import type { MetadataView } from '../../controller/metadata-view.ts'
+import type { MetadataView } from '../../controller/feed/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { FailingTasks } from '../limits/failing-tasks.ts'

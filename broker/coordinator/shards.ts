@@ -14,7 +14,7 @@
  * ```
  *
  * To add a coordinator, provide:
- * - An entry in `protocol/internal-topics.ts`. The topic is compacted: a record replaces the previous one with its key, and a null value
+ * - An entry in `protocol/naming/internal-topics.ts`. The topic is compacted: a record replaces the previous one with its key, and a null value
  *   deletes it.
  * - An `EntityKind`, which defines the state under a key, its records and their encoding.
  * - An entry for `memoryBytes` in the node's `StateMemory`, and a check of that budget before state is added.
@@ -25,7 +25,7 @@
  * Guarantees: each entity has one authoritative state, on one node, and every later leader has the state that a response has reported. A
  * deposed leader may keep responding for up to `graceMs`, but cannot commit any writes.
  */
-import type { MetadataView } from '../../controller/metadata-view.ts'
+import type { MetadataView } from '../../controller/feed/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { FailingTasks, Task } from '../limits/failing-tasks.ts'

@@ -1,6 +1,6 @@
 /** Validates and compares the arguments of declarations. As in RabbitMQ, an argument without a rule is ignored. Pure. */
 import { isUtf8 } from 'node:buffer'
-import { DELAY_MAX_MS } from '../../protocol/delays.ts'
+import { DELAY_MAX_MS } from '../../protocol/records/delays.ts'
 import { integerOf, isSameField, itemsOf, scalarText } from './fields.ts'
 import { textOf } from './operations/text-fields.ts'
 import type { FieldTable, FieldValue } from './message.ts'

@@ -1,7 +1,7 @@
 /** Maps the names of exchanges and queues to resource names, which are valid topic names. ACLs refer to these. Pure. */
 import { createHash } from 'node:crypto'
 import { HOST_SEPARATOR } from '../../controller/metadata/topology-lookup.ts'
-import { GROUP_ID_MAX_LENGTH } from '../../protocol/names.ts'
+import { GROUP_ID_MAX_LENGTH } from '../../protocol/naming/names.ts'
 
 const GROUP_PREFIX = 'amqp.'
 const LENGTH_MAX = GROUP_ID_MAX_LENGTH - GROUP_PREFIX.length

@@ -1,7 +1,7 @@
 /** Finds the queues that a message reaches. Pure. */
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { type Exchange, findExchange, findQueue } from '../../controller/metadata/topology-lookup.ts'
-import { DELAY_MAX_MS } from '../../protocol/delays.ts'
+import { DELAY_MAX_MS } from '../../protocol/records/delays.ts'
 import type { StoredBinding, StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
 import type { Access } from '../access/access.ts'
 import { DELAYED_TYPE } from './arguments.ts'

@@ -4,9 +4,9 @@
  * Groups are stored in the shards of `__consumer_offsets` (`../coordinator/shards.ts`). Requests are handled in `operations/`.
  */
 import type { MetadataImage } from '../../controller/metadata/image.ts'
-import type { MetadataView } from '../../controller/metadata-view.ts'
+import type { MetadataView } from '../../controller/feed/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
+import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { Lazy } from '../../runtime/lazy.ts'
 import type { Clock, Runtime, Timer } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'

@@ -1,5 +1,5 @@
 /** Encodes and decodes group records as the keys and values of `__consumer_offsets`. Pure. */
-import { asBuffer } from '../../protocol/buffers.ts'
+import { asBuffer } from '../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import {
   GroupRecordKey,

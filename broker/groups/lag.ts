@@ -5,7 +5,7 @@
  * behind such a transaction is reported separately.
  */
 import type { TidemarkError } from '../../protocol/errors.ts'
-import { countOffsets } from '../../protocol/offset-gaps.ts'
+import { countOffsets } from '../../protocol/records/offset-gaps.ts'
 import type { LogPosition } from '../records/log-position.ts'
 import type { StoredOffset } from './group-state.ts'
 import type { PartitionKey } from './partition-keys.ts'

@@ -3,7 +3,7 @@
  * setting, when the node is close to a limit (`eviction.ts`).
  */
 import type { MetadataImage } from '../../controller/metadata/image.ts'
-import type { MetadataView } from '../../controller/metadata-view.ts'
+import type { MetadataView } from '../../controller/feed/metadata-view.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
 import { nextTurn } from '../../runtime/turns.ts'

@@ -1,6 +1,6 @@
 /** Lists the consumer groups of all coordinators, for example to find out whether a topic has any. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
+import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { nodeContext } from '../records/node-context.ts'
 import { type Router, THIS_NODE } from '../records/router.ts'

@@ -5,7 +5,7 @@
  * transaction's offsets from being applied; the next owner waits for them instead.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { formatSize } from '../../protocol/units.ts'
+import { formatSize } from '../../protocol/text/units.ts'
 import type { GroupRecord, GroupState, PendingOffset, PendingOffsets } from './group-state.ts'
 import {
   type Commit,

@@ -10,7 +10,7 @@
  */
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { AUDIT_TOPIC, INTERNAL_TOPICS } from '../../protocol/internal-topics.ts'
+import { AUDIT_TOPIC, INTERNAL_TOPICS } from '../../protocol/naming/internal-topics.ts'
 
 /** The size of the reserve, as a fraction of the limit. The queues share half of it, and items that are needed may use a quarter. */
 const RESERVE_FRACTION = 0.2

@@ -1,5 +1,5 @@
 /**
- * This node's view of cluster time. The active controller derives the time from the clocks of all nodes (`controller/node-clocks.ts`) and
+ * This node's view of cluster time. The active controller derives the time from the clocks of all nodes (`controller/liveness/node-clocks.ts`) and
  * includes it in each heartbeat response. Between responses, and while no controller is reachable, the node extrapolates with its monotonic
  * clock.
  *
@@ -8,8 +8,8 @@
  * A jump in cluster time means that several clocks are or were wrong together, as with virtual machines on one host. A forward jump must
  * not trigger time-based retention, so it is accepted only after it has persisted for a while.
  */
-import { DIFFERENCE_MAX_MS } from '../../controller/node-clocks.ts'
-import type { ClusterTime as ControllerTime } from '../../controller/requests.ts'
+import { DIFFERENCE_MAX_MS } from '../../controller/liveness/node-clocks.ts'
+import type { ClusterTime as ControllerTime } from '../../controller/requests/requests.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { sleep } from '../../protocol/retry.ts'
 import type { Clock, Runtime } from '../../runtime/runtime.ts'

@@ -5,10 +5,10 @@
  * attempts show that a majority of the controllers is down.
  */
 import type { NodeMetadata } from '../../controller/metadata/image.ts'
-import type { MetadataView } from '../../controller/metadata-view.ts'
-import type { PeerAddress, ProbeResult } from '../../controller/peer-channels.ts'
+import type { MetadataView } from '../../controller/feed/metadata-view.ts'
+import type { PeerAddress, ProbeResult } from '../../controller/peers/peer-channels.ts'
 import type { RaftLog } from '../../controller/quorum/raft-log.ts'
-import type { QuorumVoter } from '../../controller/requests.ts'
+import type { QuorumVoter } from '../../controller/requests/requests.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { Registration } from './registration.ts'
 

@@ -8,9 +8,9 @@
 import { isMonitored } from '../../controller/metadata/degradation.ts'
 import type { NodeMetadata } from '../../controller/metadata/image.ts'
 import { allBrokers } from '../../controller/metadata/lookup.ts'
-import type { MetadataView } from '../../controller/metadata-view.ts'
-import type { PeerChannels } from '../../controller/peer-channels.ts'
-import type { ReplicaState } from '../../controller/requests.ts'
+import type { MetadataView } from '../../controller/feed/metadata-view.ts'
+import type { PeerChannels } from '../../controller/peers/peer-channels.ts'
+import type { ReplicaState } from '../../controller/requests/requests.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 
 /** A link is broken once a ping has had no response for this many ticks, each as long as the stall timeout but at most a second. */

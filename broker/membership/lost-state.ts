@@ -1,5 +1,5 @@
 /** Startup of a controller whose data directory has lost either its Raft store or its identity file, but still has the other. */
-import type { ActiveController } from '../../controller/active-controller.ts'
+import type { ActiveController } from '../../controller/requests/active-controller.ts'
 import { lostStateRemedy, type RaftState } from '../../controller/quorum/raft-store.ts'
 import { readQuorum } from '../../controller/quorum/stored-quorum.ts'
 import type { DataDirIdentity } from '../../log/directory/directory-owner.ts'

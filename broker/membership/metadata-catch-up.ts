@@ -2,10 +2,10 @@
  * Synchronizes this node's metadata with the controller before the node reports that something does not exist, or reports the end of a log
  * that it leads. This prevents a node from contradicting a response that the client has already received from another node.
  */
-import type { ActiveController } from '../../controller/active-controller.ts'
+import type { ActiveController } from '../../controller/requests/active-controller.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
-import type { MetadataView } from '../../controller/metadata-view.ts'
-import { CATCH_UP_MS } from '../../controller/node-conditions.ts'
+import type { MetadataView } from '../../controller/feed/metadata-view.ts'
+import { CATCH_UP_MS } from '../../controller/liveness/node-conditions.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Timers } from '../../runtime/runtime.ts'
 

@@ -7,8 +7,8 @@
  * A later response with a version that the node has not applied yet does not end the lease. Every metadata change causes that situation
  * briefly, and a new coordinator waits for the full lease duration anyway (`staleLeaderMaxMs` in `node-lifecycle.ts`).
  */
-import type { MetadataView } from '../../controller/metadata-view.ts'
-import type { HeartbeatResponse } from '../../controller/requests.ts'
+import type { MetadataView } from '../../controller/feed/metadata-view.ts'
+import type { HeartbeatResponse } from '../../controller/requests/requests.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 
 /** A controller detects the loss of its quorum within this many election timeouts. */

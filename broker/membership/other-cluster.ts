@@ -7,12 +7,12 @@
  *
  * A "claim" is a Raft message from a controller of another cluster that treats this node as its member.
  */
-import type { PeerAddress, PeerChannels } from '../../controller/peer-channels.ts'
+import type { PeerAddress, PeerChannels } from '../../controller/peers/peer-channels.ts'
 import type { QuorumSender } from '../../controller/quorum/quorum-transport.ts'
 import type { RaftStore } from '../../controller/quorum/raft-store.ts'
 import { readQuorum } from '../../controller/quorum/stored-quorum.ts'
 import type { DataDirIdentity } from '../../log/directory/directory-owner.ts'
-import { formatAddress, splitAddress } from '../../protocol/addresses.ts'
+import { formatAddress, splitAddress } from '../../protocol/naming/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { ClusterService } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { ControllerService } from '../../protocol/gen/tidemark/v1/controller.ts'

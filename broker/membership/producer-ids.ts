@@ -1,6 +1,6 @@
 /** Issues producer ids to this node's clients from blocks that the controller allocates. */
-import type { ActiveController } from '../../controller/active-controller.ts'
-import type { NodeIncarnation } from '../../controller/requests.ts'
+import type { ActiveController } from '../../controller/requests/active-controller.ts'
+import type { NodeIncarnation } from '../../controller/requests/requests.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 
 export class ProducerIds {

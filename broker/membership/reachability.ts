@@ -5,12 +5,12 @@
  * still return its old address, so writes would stall on every partition that it leads. Each machine may have its own cache, so one
  * broker of each is asked.
  */
-import { onePerMachine } from '../../controller/machines.ts'
+import { onePerMachine } from '../../controller/metadata/machines.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
-import type { MetadataView } from '../../controller/metadata-view.ts'
-import type { PeerChannels } from '../../controller/peer-channels.ts'
-import type { NodeIncarnation } from '../../controller/requests.ts'
-import { formatAddress } from '../../protocol/addresses.ts'
+import type { MetadataView } from '../../controller/feed/metadata-view.ts'
+import type { PeerChannels } from '../../controller/peers/peer-channels.ts'
+import type { NodeIncarnation } from '../../controller/requests/requests.ts'
+import { formatAddress } from '../../protocol/naming/addresses.ts'
 import { ControllerService } from '../../protocol/gen/tidemark/v1/controller.ts'
 import { sleep } from '../../protocol/retry.ts'
 import type { Runtime } from '../../runtime/runtime.ts'

@@ -6,9 +6,9 @@
  *                                                  └── shutting down: leadership is transferred ──> may stop
  * ```
  */
-import type { ActiveController } from '../../controller/active-controller.ts'
-import type { MetadataView } from '../../controller/metadata-view.ts'
-import type { HeartbeatResponse, LogReport, RegisterNodeRequest, ReplicaState, SpaceReport } from '../../controller/requests.ts'
+import type { ActiveController } from '../../controller/requests/active-controller.ts'
+import type { MetadataView } from '../../controller/feed/metadata-view.ts'
+import type { HeartbeatResponse, LogReport, RegisterNodeRequest, ReplicaState, SpaceReport } from '../../controller/requests/requests.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { ClusterTime } from './cluster-time.ts'

@@ -2,8 +2,8 @@
  * The services of a node that do not belong to any feature. `Broker` provides them. An operation declares the few that it uses, as in
  * `Pick<NodeServices, 'view' | 'controller'>`.
  */
-import type { ActiveController } from '../../controller/active-controller.ts'
-import type { MetadataView } from '../../controller/metadata-view.ts'
+import type { ActiveController } from '../../controller/requests/active-controller.ts'
+import type { MetadataView } from '../../controller/feed/metadata-view.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { ConfigSourceEntry } from '../config/config.ts'
 import type { NodeConfig } from '../config/node-config.ts'

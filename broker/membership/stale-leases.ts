@@ -1,7 +1,7 @@
 /** Tracks the metadata leases of fenced nodes. A node that was mistaken for crashed, for example behind a firewall, still has its lease. */
 import { EMPTY_IMAGE, type MetadataImage, type NodeMetadata } from '../../controller/metadata/image.ts'
 import { allBrokers } from '../../controller/metadata/lookup.ts'
-import type { MetadataView } from '../../controller/metadata-view.ts'
+import type { MetadataView } from '../../controller/feed/metadata-view.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import type { NodeConfig } from '../config/node-config.ts'
 import { DEPOSED_ELECTIONS } from './metadata-lease.ts'

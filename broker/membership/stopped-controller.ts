@@ -3,9 +3,9 @@
  * only voter after a majority of the controllers is permanently lost. The data directory is locked while in use.
  */
 import { openLevelRaftStore } from '../../controller/quorum/level-raft-store.ts'
-import { machinesIn } from '../../controller/machines.ts'
+import { machinesIn } from '../../controller/metadata/machines.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
-import { PeerChannels } from '../../controller/peer-channels.ts'
+import { PeerChannels } from '../../controller/peers/peer-channels.ts'
 import type { RaftState, RaftStore } from '../../controller/quorum/raft-store.ts'
 import { recoverQuorum, survivingImage } from '../../controller/quorum/recover-quorum.ts'
 import { readQuorum, type StoredQuorum } from '../../controller/quorum/stored-quorum.ts'

@@ -3,7 +3,7 @@ import { BATCH_BYTES_MAX } from '../../log/segments/batch-walk.ts'
 import type { OpenTransaction } from '../../log/transactions/transaction-state.ts'
 import { compressionOfNumber } from '../../protocol/compression/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { OFFSET_MAX } from '../../protocol/ids.ts'
+import { OFFSET_MAX } from '../../protocol/naming/ids.ts'
 import {
   AT,
   BATCH_HEADER_BYTES,

@@ -1,6 +1,6 @@
 /** The services of a node that mirrors use, and the calls between nodes. The `mirror*.proto` files document the fields of the types. */
 import type { StoredMirror } from '../../controller/metadata/mirror-state.ts'
-import type { RequestOf } from '../../controller/requests.ts'
+import type { RequestOf } from '../../controller/requests/requests.ts'
 import type {
   MirrorNodeRequest,
   MirrorReport,

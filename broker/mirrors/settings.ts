@@ -1,6 +1,6 @@
 /** Validates and interprets the settings of a mirror, and removes their secrets. */
 import type { StoredMirror } from '../../controller/metadata/mirror-state.ts'
-import { splitAddress } from '../../protocol/addresses.ts'
+import { splitAddress } from '../../protocol/naming/addresses.ts'
 import { isScramMechanism } from '../../protocol/scram.ts'
 import { parseRegistryUrl } from '../../schemas/http-transport.ts'
 import { CLUSTER_NAME } from '../access/access.ts'

@@ -2,7 +2,7 @@
 import type { Acl, Quota } from '../../controller/metadata/access.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MirrorSource } from '../../protocol/gen/tidemark/v1/mirror_types.ts'
-import type { TopicPartition } from '../../protocol/ids.ts'
+import type { TopicPartition } from '../../protocol/naming/ids.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 
 export type { MirrorSource }

@@ -1,10 +1,10 @@
 /** Writes audit records to the topic `__audit`, forwarding them to its leader if necessary. The topic is created on the first write. */
 
-import type { ActiveController } from '../../controller/active-controller.ts'
-import type { MetadataView } from '../../controller/metadata-view.ts'
+import type { ActiveController } from '../../controller/requests/active-controller.ts'
+import type { MetadataView } from '../../controller/feed/metadata-view.ts'
 import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { AUDIT_TOPIC } from '../../protocol/internal-topics.ts'
+import { AUDIT_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import type { AuditRecord, WriteAudit } from '../access/audit/audit.ts'
 import type { NodeConfig } from '../config/node-config.ts'

@@ -6,7 +6,7 @@
  * requires a log read, so it is cached until that record may have changed. A stalled group therefore causes no reads.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { countOffsets } from '../../protocol/offset-gaps.ts'
+import { countOffsets } from '../../protocol/records/offset-gaps.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { nextTurn } from '../../runtime/turns.ts'
 import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'

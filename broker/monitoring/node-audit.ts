@@ -1,5 +1,5 @@
 /** Assembles the node's audit log. Loaded only if auditing or authentication is enabled. */
-import type { ActiveController } from '../../controller/active-controller.ts'
+import type { ActiveController } from '../../controller/requests/active-controller.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
 import { Audit } from '../access/audit/audit.ts'

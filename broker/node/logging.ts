@@ -1,7 +1,7 @@
 /** The node's logger, built on pino. It writes JSON lines or human-readable text. */
 import { createRequire } from 'node:module'
 import type { DestinationStream, Logger } from 'pino'
-import { printable } from '../../protocol/printable.ts'
+import { printable } from '../../protocol/text/printable.ts'
 import { isError } from '../../runtime/identity.ts'
 import type { Log } from '../../runtime/runtime.ts'
 import type { LogLevel, NodeConfig } from '../config/node-config.ts'

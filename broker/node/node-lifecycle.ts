@@ -10,19 +10,19 @@
  * The class owns the node's metadata view (`view`), its client for the active controller (`controller`), its registration and, if the node
  * has the controller role, its local controller.
  */
-import { ActiveController } from '../../controller/active-controller.ts'
-import { CrashDetector } from '../../controller/crash-detector.ts'
-import { enableFeature } from '../../controller/enable-feature.ts'
-import { LazyChannels } from '../../controller/lazy-channels.ts'
+import { ActiveController } from '../../controller/requests/active-controller.ts'
+import { CrashDetector } from '../../controller/liveness/crash-detector.ts'
+import { enableFeature } from '../../controller/requests/enable-feature.ts'
+import { LazyChannels } from '../../controller/peers/lazy-channels.ts'
 import { versionWithLevel } from '../../controller/metadata/feature-levels.ts'
-import { MetadataObserver } from '../../controller/metadata-observer.ts'
-import { MetadataView } from '../../controller/metadata-view.ts'
-import type { PeerAddress, PeerChannels, ProbeResult } from '../../controller/peer-channels.ts'
+import { MetadataObserver } from '../../controller/feed/metadata-observer.ts'
+import { MetadataView } from '../../controller/feed/metadata-view.ts'
+import type { PeerAddress, PeerChannels, ProbeResult } from '../../controller/peers/peer-channels.ts'
 import type { RaftStore } from '../../controller/quorum/raft-store.ts'
-import type { LogReport, SpaceReport } from '../../controller/requests.ts'
-import { StallDetector } from '../../controller/stall-detector.ts'
+import type { LogReport, SpaceReport } from '../../controller/requests/requests.ts'
+import { StallDetector } from '../../controller/liveness/stall-detector.ts'
 import type { DataDirIdentity } from '../../log/directory/directory-owner.ts'
-import { formatAddress } from '../../protocol/addresses.ts'
+import { formatAddress } from '../../protocol/naming/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import {
   ControllerService,
@@ -31,7 +31,7 @@ import {
   type VoterDescription,
 } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { Dial } from '../../protocol/grpc/grpc-dial.ts'
-import { encodeUuid } from '../../protocol/ids.ts'
+import { encodeUuid } from '../../protocol/naming/ids.ts'
 import { sleep } from '../../protocol/retry.ts'
 import { VERSION } from '../../protocol/version.ts'
 import { invariant } from '../../runtime/invariant.ts'
@@ -114,7 +114,7 @@ export class NodeLifecycle {
     this.#stopSignal.addEventListener('abort', () => this.#stopped.resolve())
     this.view = new MetadataView(runtime.timers)
     this.#channels = new LazyChannels(async () => {
-      const { PeerChannels } = await import('../../controller/peer-channels.ts')
+      const { PeerChannels } = await import('../../controller/peers/peer-channels.ts')
       return new PeerChannels(runtime.clock, options.dial)
     }, runtime.log)
     this.controller = new ActiveController({

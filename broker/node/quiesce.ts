@@ -2,7 +2,7 @@
  * Gives the last machine of a cluster a restore point with every acknowledged write. A point needs the leaders of all partitions, so the
  * supervisor completes each step on all its nodes before it stops any of them.
  */
-import { machineCount } from '../../controller/machines.ts'
+import { machineCount } from '../../controller/metadata/machines.ts'
 import { allBrokers, isAvailable } from '../../controller/metadata/lookup.ts'
 import type { Broker } from '../broker.ts'
 

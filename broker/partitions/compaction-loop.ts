@@ -4,7 +4,7 @@
  */
 import { CompactionPace } from '../../log/compaction/compaction-pace.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { isInternalTopic, SCHEDULED_TOPIC } from '../../protocol/internal-topics.ts'
+import { isInternalTopic, SCHEDULED_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { NodeConfig } from '../config/node-config.ts'

@@ -1,5 +1,5 @@
 /** A node's part in raising topics to the standard replication factor: the sizes that the controller needs, and the topics that lack replicas. */
-import { machineCount } from '../../controller/machines.ts'
+import { machineCount } from '../../controller/metadata/machines.ts'
 import { hasFewReplicas, hasUnexplainedReplica } from '../../controller/metadata/default-replicas.ts'
 import type { PartitionMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
 import { isReassigning, responsibleNode, undrainedBrokers } from '../../controller/metadata/lookup.ts'

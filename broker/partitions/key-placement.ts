@@ -10,7 +10,7 @@
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { readLastOffset } from '../../protocol/records/batch-header.ts'
-import { partitionForKey } from '../../protocol/partitioner.ts'
+import { partitionForKey } from '../../protocol/records/partitioner.ts'
 import { scanBatch } from '../../protocol/records/record-scanner.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import type { Clock } from '../../runtime/runtime.ts'

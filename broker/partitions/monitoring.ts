@@ -1,5 +1,5 @@
 /** The metrics of replicas, compaction, scrubbing and replication throttles, and the health warnings about partitions. */
-import { machinesIn } from '../../controller/machines.ts'
+import { machinesIn } from '../../controller/metadata/machines.ts'
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { establishedReplicas, requiredIsrSize } from '../../controller/metadata/lookup.ts'
 import type { ThrottleDirection } from '../../controller/metadata/throttles.ts'

@@ -7,7 +7,7 @@
  */
 
 import type { MetadataDelta, MetadataImage, PartitionMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
-import type { MetadataView } from '../../controller/metadata-view.ts'
+import type { MetadataView } from '../../controller/feed/metadata-view.ts'
 import type { DataDir } from '../../log/directory/data-dir.ts'
 import type { DirectoryHealth } from '../../log/directory/directory-health.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'

@@ -15,7 +15,7 @@ import type { Appended, LogListener, PartitionLog } from '../../log/partition-lo
 import { isTransactionalBatch, patchBatch, readBaseOffset } from '../../protocol/records/batch-header.ts'
 import type { StoredMarker } from '../../protocol/records/control-batch.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { gapsBelow, mergeGaps } from '../../protocol/offset-gaps.ts'
+import { gapsBelow, mergeGaps } from '../../protocol/records/offset-gaps.ts'
 import { isCompacted, type TopicConfig } from '../../protocol/settings/topic-config.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import type { ByteBudget } from '../limits/backpressure.ts'

@@ -12,8 +12,8 @@ import type { TransactionalLog } from '../../log/transactions/committed-reads.ts
 import { checkOffsetIn, type PartitionLog } from '../../log/partition-log.ts'
 import type { TimedOffset } from '../../log/segments/time-lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { NO_LEADER_EPOCH } from '../../protocol/ids.ts'
-import { gapAt, skipGap } from '../../protocol/offset-gaps.ts'
+import { NO_LEADER_EPOCH } from '../../protocol/naming/ids.ts'
+import { gapAt, skipGap } from '../../protocol/records/offset-gaps.ts'
 import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 import { emptyBatch } from './gap-batches.ts'
 

@@ -1,8 +1,8 @@
 /** Finds the queues, webhooks, routes and consumer groups that read a topic, and how far they are. */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
-import { countOffsets } from '../../protocol/offset-gaps.ts'
+import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/naming/internal-topics.ts'
+import { countOffsets } from '../../protocol/records/offset-gaps.ts'
 import { NODE_ACCESS } from '../access/access.ts'
 import type { RequestContext } from '../access/request-context.ts'
 import { committedProgress, type ProgressDeps } from '../backlogs/progress.ts'

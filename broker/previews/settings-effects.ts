@@ -1,7 +1,7 @@
 /** Estimates the records that new settings of a topic delete. */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { isCompacted, isRetentionLimited, type TopicConfig } from '../../protocol/settings/topic-config.ts'
-import { formatDuration, formatSize } from '../../protocol/units.ts'
+import { formatDuration, formatSize } from '../../protocol/text/units.ts'
 import type { RequestContext } from '../access/request-context.ts'
 import { describeLogs } from '../records/operations/logs.ts'
 import { type Router, THIS_NODE } from '../records/router.ts'

@@ -1,5 +1,5 @@
 /** The warnings about jobs that their options keep waiting. Pure. */
-import { isoOf } from '../../protocol/times.ts'
+import { isoOf } from '../../protocol/text/times.ts'
 import type { LiveQueue } from './coordinator/live-queue.ts'
 
 /** A job that waits longer for its dependencies is reported. */

@@ -2,11 +2,11 @@
  * The queue subsystem of a node. It has the coordinator for the queue state that this node stores. For each partition that this node leads,
  * it also has one `PartitionQueue` per group with active workers.
  */
-import { enableFeature } from '../../controller/enable-feature.ts'
+import { enableFeature } from '../../controller/requests/enable-feature.ts'
 import { allNodesSupport, levelOf } from '../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { TopicPartition } from '../../protocol/ids.ts'
-import { QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
+import type { TopicPartition } from '../../protocol/naming/ids.ts'
+import { QUEUE_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
 import { consumerCountOf } from './exchange-workers.ts'

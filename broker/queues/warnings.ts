@@ -2,7 +2,7 @@
  * Warnings about queue conditions that need an operator's attention. They appear in the health report, in stats and in the console. Pure.
  */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
-import { isoOf } from '../../protocol/times.ts'
+import { isoOf } from '../../protocol/text/times.ts'
 import type { QueueSettings } from '../config/node-config.ts'
 import type { LiveQueue } from './coordinator/live-queue.ts'
 import { optionWarningsOf } from './option-warnings.ts'

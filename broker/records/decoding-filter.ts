@@ -5,7 +5,7 @@
 import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
-import { Filter, MALFORMED, type Verdict } from '../../protocol/filter.ts'
+import { Filter, MALFORMED, type Verdict } from '../../protocol/records/filter.ts'
 import { type Frame, SCHEMA_ID_HEADERS } from '../../schemas/framing.ts'
 import type { Access } from '../access/access.ts'
 import type { NodeServices } from '../membership/services.ts'

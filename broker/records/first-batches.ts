@@ -11,7 +11,7 @@ import { producerOf } from '../../log/append-checks.ts'
 import type { ProducerBatch } from '../../log/producer-state.ts'
 import { hasClientProducerId } from '../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { TOPIC_NAME_MAX_LENGTH } from '../../protocol/names.ts'
+import { TOPIC_NAME_MAX_LENGTH } from '../../protocol/naming/names.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import type { Partition } from '../partitions/partition.ts'
 

@@ -1,6 +1,6 @@
 /** Queries partition leaders for the offset ranges of logs, record timestamps and record counts. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { countOffsets } from '../../protocol/offset-gaps.ts'
+import { countOffsets } from '../../protocol/records/offset-gaps.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import type { LogPosition } from './log-position.ts'
 import type { LogsDeps } from './operations/logs.ts'

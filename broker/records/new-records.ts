@@ -3,7 +3,7 @@ import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { BatchBuilder, type HeaderEntry } from '../../protocol/records/batch-builder.ts'
 import { BATCH_HEADER_BYTES } from '../../protocol/records/batch-header.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
-import { partitionForKey } from '../../protocol/partitioner.ts'
+import { partitionForKey } from '../../protocol/records/partitioner.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import { isMirrored, mirroredError } from '../../controller/metadata/mirror-state.ts'
 

@@ -1,5 +1,5 @@
 /** Keeps records out of an AMQP queue that an `if-empty` deletion may have found empty. See `../exchanges/queue/deletion.ts`. */
-import type { MetadataView } from '../../controller/metadata-view.ts'
+import type { MetadataView } from '../../controller/feed/metadata-view.ts'
 import type { StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { sealed } from '../partitions/partition-errors.ts'

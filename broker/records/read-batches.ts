@@ -4,7 +4,7 @@
 import { isChecksumValid } from '../../protocol/records/batch-header.ts'
 import { type RecordView, splitBatches } from '../../protocol/records/batch-reader.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
-import type { Gaps } from '../../protocol/offset-gaps.ts'
+import type { Gaps } from '../../protocol/records/offset-gaps.ts'
 import { ReadLease, type ReadMemory } from '../limits/read-memory.ts'
 import { READ_STEP_BYTES, type ReadIsolation, readPartition } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'

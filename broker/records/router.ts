@@ -12,11 +12,11 @@
  * - A forwarded attempt ends when its node is fenced or loses the leadership, because a hung node keeps its connections open.
  * - An error has no leader hint. The hint is about the partition of the routed call, which may not be the one that the client requested.
  */
-import type { MetadataView } from '../../controller/metadata-view.ts'
-import { CATCH_UP_MS } from '../../controller/node-conditions.ts'
+import type { MetadataView } from '../../controller/feed/metadata-view.ts'
+import { CATCH_UP_MS } from '../../controller/liveness/node-conditions.ts'
 import { TidemarkError, withOutcome, withoutHint } from '../../protocol/errors.ts'
-import type { TopicPartition } from '../../protocol/ids.ts'
-import { isInternalTopic } from '../../protocol/internal-topics.ts'
+import type { TopicPartition } from '../../protocol/naming/ids.ts'
+import { isInternalTopic } from '../../protocol/naming/internal-topics.ts'
 import { type RetryRuntime, withRetries } from '../../protocol/retry.ts'
 import { type LinkedAbort, linkAbort } from '../../runtime/abort.ts'
 import type { Timer } from '../../runtime/runtime.ts'

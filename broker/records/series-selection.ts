@@ -5,7 +5,7 @@
  * group gets a second one. The selection reads no records: it needs one end offset per partition, however many groups read it.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { countOffsets } from '../../protocol/offset-gaps.ts'
+import { countOffsets } from '../../protocol/records/offset-gaps.ts'
 import { type LogPositionsDeps, lookUpPositions, type PositionQuery } from './log-positions.ts'
 
 export interface Candidate {

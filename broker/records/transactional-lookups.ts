@@ -15,9 +15,9 @@ import {
   readRecordCount,
 } from '../../protocol/records/batch-header.ts'
 import { splitBatches } from '../../protocol/records/batch-reader.ts'
-import { totalBytes } from '../../protocol/buffers.ts'
+import { totalBytes } from '../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { countOffsets, stepBack } from '../../protocol/offset-gaps.ts'
+import { countOffsets, stepBack } from '../../protocol/records/offset-gaps.ts'
 import { scanBatch } from '../../protocol/records/record-scanner.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import { BoundedCache } from '../../runtime/bounded-cache.ts'

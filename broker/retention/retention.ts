@@ -7,8 +7,8 @@
  */
 import type { StoredRoute } from '../../controller/metadata/routes.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
-import { countOffsets } from '../../protocol/offset-gaps.ts'
+import { QUEUE_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
+import { countOffsets } from '../../protocol/records/offset-gaps.ts'
 import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import type { CommittedOffset } from '../groups/operations/groups.ts'
 import type { Partition } from '../partitions/partition.ts'

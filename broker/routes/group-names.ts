@@ -1,7 +1,7 @@
 /** Checks that nothing else uses the group of a new route or webhook. */
 import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import { checkResourceName, nameInUse, type ResourceKind } from '../../controller/metadata/named-resources.ts'
-import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
+import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import type { ListQueuesDeps } from '../queues/list-queues.ts'
 import type { QueueSummary } from '../queues/coordinator/queue-summary.ts'
 import type { RouteServices } from './services.ts'

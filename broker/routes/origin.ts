@@ -1,6 +1,6 @@
 /** The header that identifies a copy's original as `topic/partition/offset`. */
 import type { HeaderEntry } from '../../protocol/records/batch-builder.ts'
-import { utf8Bytes } from '../../protocol/buffers.ts'
+import { utf8Bytes } from '../../protocol/bytes/buffers.ts'
 
 const ORIGIN_HEADER = 'tidemark-route-origin'
 

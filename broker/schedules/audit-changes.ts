@@ -1,5 +1,5 @@
 /** Audit records for changes to schedules and delayed records. */
-import { isoOf } from '../../protocol/times.ts'
+import { isoOf } from '../../protocol/text/times.ts'
 import type { ChangeDescriber } from '../access/audit/audited.ts'
 import type { CancelDelayedRecordsRequest, CancelDelayedRecordsResponse } from './delayed-requests.ts'
 import type { ScheduleChange } from './recurring.ts'

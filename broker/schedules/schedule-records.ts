@@ -11,7 +11,7 @@
  * All integers are big-endian. The key encoding must never change, because compaction compares keys byte by byte.
  */
 import { isUtf8 } from 'node:buffer'
-import { asBuffer } from '../../protocol/buffers.ts'
+import { asBuffer } from '../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { MoveValue, ScheduleValue, WaitingRecordValue } from '../../protocol/gen/tidemark/v1/schedule_records.ts'
 import type { Schedule as ScheduleMessage } from '../../protocol/gen/tidemark/v1/schedules.ts'

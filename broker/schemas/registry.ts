@@ -2,10 +2,10 @@
  * The schema registry's coordinator, which is the leader of `__schemas-0`. Ids and references span subjects, so the whole registry is one
  * entity. A change waits for the parser and the controller between reading the state and writing it, so changes run one at a time.
  */
-import { enableFeature } from '../../controller/enable-feature.ts'
+import { enableFeature } from '../../controller/requests/enable-feature.ts'
 import { SCHEMA_ID_MAX } from '../../controller/metadata/schema-ids.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { SCHEMAS_TOPIC } from '../../protocol/internal-topics.ts'
+import { SCHEMAS_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import { invariant } from '../../runtime/invariant.ts'
 import { nextTurn } from '../../runtime/turns.ts'

@@ -3,7 +3,7 @@
  * change, so on its node an entry is valid until that log grows. On other nodes, and with an external registry, entries expire.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { SCHEMAS_TOPIC } from '../../protocol/internal-topics.ts'
+import { SCHEMAS_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
 import { needsEncoding } from '../../schemas/record-encoder.ts'
 import { findSubjects, SUBJECTS_WAIT_MS, type TopicSubjects } from '../../schemas/topic-subjects.ts'

@@ -5,7 +5,7 @@
 import type { MetadataImage, TopicMetadata } from '../../controller/metadata/image.ts'
 import { allBrokers } from '../../controller/metadata/lookup.ts'
 import { removedVersion } from '../../controller/metadata/removed-topics.ts'
-import type { CreateTopicResult } from '../../controller/requests.ts'
+import type { CreateTopicResult } from '../../controller/requests/requests.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { sleep } from '../../protocol/retry.ts'
 import type { NodeServices } from '../membership/services.ts'

@@ -5,7 +5,7 @@
  * producer now. Permissions are checked in `operations/`.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { TRANSACTION_EPOCH_MAX } from '../../protocol/transactions.ts'
+import { TRANSACTION_EPOCH_MAX } from '../../protocol/transactions/limits.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { nextTurn } from '../../runtime/turns.ts'
 import type { InternalTopic } from '../coordinator/internal-topic.ts'

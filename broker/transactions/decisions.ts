@@ -6,8 +6,8 @@
  */
 import { nextTransactionNumber } from '../../protocol/records/control-batch.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
-import { PARTICIPANTS_MAX, TRANSACTION_EPOCH_MAX, TRANSACTION_SILENCE_MS } from '../../protocol/transactions.ts'
-import { formatDuration } from '../../protocol/units.ts'
+import { PARTICIPANTS_MAX, TRANSACTION_EPOCH_MAX, TRANSACTION_SILENCE_MS } from '../../protocol/transactions/limits.ts'
+import { formatDuration } from '../../protocol/text/units.ts'
 import type { Inquiry, ProducerEpoch, Resolution } from './markers.ts'
 import { type Participant, participantKey, type Participants, participantsOf } from './participants.ts'
 import type { EndCause, TransactionalProducer, TransactionOutcome } from './producer-records.ts'

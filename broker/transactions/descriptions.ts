@@ -1,5 +1,5 @@
 /** Describes transactions for operators: a producer as its coordinator knows it, and the open transactions of a partition. */
-import type { TransactionState } from '../../protocol/transaction-states.ts'
+import type { TransactionState } from '../../protocol/transactions/states.ts'
 import { type Access, CLUSTER_NAME } from '../access/access.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { Participant } from './participants.ts'

@@ -1,5 +1,5 @@
 /** A loaded transactional producer: its stored state, plus the progress and heartbeats that are kept only in memory. No I/O. */
-import { LIBRARY_PRODUCER_EXPIRY_MS, PARTICIPANTS_MAX, TRANSACTION_SILENCE_MS } from '../../protocol/transactions.ts'
+import { LIBRARY_PRODUCER_EXPIRY_MS, PARTICIPANTS_MAX, TRANSACTION_SILENCE_MS } from '../../protocol/transactions/limits.ts'
 import type { Entity, EntityKind } from '../coordinator/shard.ts'
 import { begin } from './decisions.ts'
 import type { Inquiry } from './markers.ts'

@@ -1,5 +1,5 @@
 /** The metrics and the health warning of the transactions that this node coordinates, and of the partitions that it leads. */
-import { formatTimeSpan } from '../../protocol/times.ts'
+import { formatTimeSpan } from '../../protocol/text/times.ts'
 import type { Access } from '../access/access.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { collected, type Family, labelled, type Metrics, type Scrape, unlabelled } from '../telemetry/metrics.ts'

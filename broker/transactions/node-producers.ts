@@ -3,7 +3,7 @@
  * transaction at a time. It is reused, because every allocation is a write that the coordinator keeps for an hour.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { LIBRARY_PRODUCER_EXPIRY_MS, TRANSACTION_EPOCH_MAX } from '../../protocol/transactions.ts'
+import { LIBRARY_PRODUCER_EXPIRY_MS, TRANSACTION_EPOCH_MAX } from '../../protocol/transactions/limits.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { ProducerEpoch } from './markers.ts'
 

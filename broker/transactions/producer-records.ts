@@ -1,5 +1,5 @@
 /** The stored state of a transactional producer, and its encoding in `__transaction_state`. Pure. */
-import { asBuffer } from '../../protocol/buffers.ts'
+import { asBuffer } from '../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type TransactionOutcomeValue, TransactionalProducerValue } from '../../protocol/gen/tidemark/v1/transaction_records.ts'
 import type { Marker, ProducerEpoch } from './markers.ts'

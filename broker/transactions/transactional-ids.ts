@@ -4,7 +4,7 @@
  * A Kafka producer's transactional id hashes to its partition. Its producer id is chosen so that the id modulo the partition count is the
  * same partition, which lets a participant find the coordinator from a batch. A producer of the client library is named after its id.
  */
-import { partitionForKey } from '../../protocol/partitioner.ts'
+import { partitionForKey } from '../../protocol/records/partitioner.ts'
 import { checkLength, invalidRequest } from '../limits/request-checks.ts'
 
 const LIBRARY_PREFIX = '__tidemark-'

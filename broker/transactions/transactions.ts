@@ -1,7 +1,7 @@
 /** The transaction subsystem of a node: its coordinator, and the calls with which the node's participants reach any coordinator. */
-import { enableFeature } from '../../controller/enable-feature.ts'
+import { enableFeature } from '../../controller/requests/enable-feature.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { TRANSACTION_STATE_TOPIC } from '../../protocol/internal-topics.ts'
+import { TRANSACTION_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { type Target, THIS_NODE } from '../records/router.ts'

@@ -1,6 +1,6 @@
 /** Applies the outcome of a transaction to the participants that this node leads or coordinates. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { isInternalTopic } from '../../protocol/internal-topics.ts'
+import { isInternalTopic } from '../../protocol/naming/internal-topics.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { internalTopicError } from '../records/operations/produce.ts'

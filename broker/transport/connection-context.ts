@@ -1,6 +1,6 @@
 /** The request context of a Kafka, AMQP or STOMP connection, which all its requests share. */
 import type net from 'node:net'
-import { formatAddress } from '../../protocol/addresses.ts'
+import { formatAddress } from '../../protocol/naming/addresses.ts'
 import type { Access } from '../access/access.ts'
 import type { RequestContext } from '../access/request-context.ts'
 import type { Broker } from '../broker.ts'

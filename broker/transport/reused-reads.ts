@@ -6,7 +6,7 @@
  * fields on an accepted socket. If a Node version stores them differently, the socket is read as usual.
  */
 import net from 'node:net'
-import { readMemory } from '../../protocol/read-memory.ts'
+import { readMemory } from '../../protocol/bytes/read-memory.ts'
 
 interface ReadFields {
   readonly buffer: symbol

@@ -4,7 +4,7 @@ import type { StoredSubscription } from '../../controller/metadata/webhooks.ts'
 import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { KEPT_HEADERS, verifiedHistory } from '../../protocol/jobs/dead-letters.ts'
 import { isJson } from '../../protocol/json/json-check.ts'
-import { headerText, TRACEPARENT, TRACESTATE, validTraceHeaders } from '../../protocol/trace-context.ts'
+import { headerText, TRACEPARENT, TRACESTATE, validTraceHeaders } from '../../protocol/records/trace-context.ts'
 import { secondsOf, signaturesOf } from './signature.ts'
 
 /**

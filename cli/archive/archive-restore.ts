@@ -1,7 +1,7 @@
 /** `tidemark archive restore`. */
 import type { ArchiveStatus, RestoreClusterOptions, RestoredTopic } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { parseTime } from '../../protocol/times.ts'
+import { parseTime } from '../../protocol/text/times.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { asUsage, pairOf, plural, wholeNumber } from '../terminal/arguments.ts'
 import { note, printOne, printRows, type Row } from '../terminal/output.ts'

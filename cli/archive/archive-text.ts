@@ -1,6 +1,6 @@
 /** Formats the numbers of the archive commands. */
 import { gapsIn, type WithGaps } from '../../client/admin/offset-gaps.ts'
-import { countOffsets } from '../../protocol/offset-gaps.ts'
+import { countOffsets } from '../../protocol/records/offset-gaps.ts'
 
 const SIZE_UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB']
 

@@ -1,7 +1,7 @@
 /** `tidemark cluster nodes | drain | undrain | remove-controller | remove-node`: lists and decommissions nodes. */
 import type { Command } from 'commander'
 import type { NodeInfo, Tidemark } from '../../client/index.ts'
-import { formatSize } from '../../protocol/units.ts'
+import { formatSize } from '../../protocol/text/units.ts'
 import { durationOf, plural, wholeNumber } from '../terminal/arguments.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { note, type OutputFormat, printRows } from '../terminal/output.ts'

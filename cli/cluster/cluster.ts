@@ -1,7 +1,7 @@
 /** `tidemark cluster`: the `status` and `health` commands, and registration of the other subcommands. */
 import type { Command } from 'commander'
 import type { ClusterDescription, Tidemark, TopicDescription } from '../../client/index.ts'
-import { formatAddress } from '../../protocol/addresses.ts'
+import { formatAddress } from '../../protocol/naming/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { durationOf } from '../terminal/arguments.ts'
 import { addClusterConfig } from './cluster-config.ts'

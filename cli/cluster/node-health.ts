@@ -1,6 +1,6 @@
 /** Fetches `/healthz` directly from a node. */
 import type { IncomingMessage } from 'node:http'
-import { splitAddress } from '../../protocol/addresses.ts'
+import { splitAddress } from '../../protocol/naming/addresses.ts'
 import type { GlobalOptions } from '../connection/connect.ts'
 import { readCredentials } from '../connection/auth-options.ts'
 import { readTlsFiles, tlsFilesOf } from '../connection/tls-options.ts'

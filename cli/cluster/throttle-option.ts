@@ -1,6 +1,6 @@
 /** The `--throttle` option of the commands that reassign replicas. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { formatSize } from '../../protocol/units.ts'
+import { formatSize } from '../../protocol/text/units.ts'
 import { sizeOf } from '../terminal/arguments.ts'
 
 export interface ThrottleFlags {

@@ -6,7 +6,7 @@ import { type Contexts, type KnownCluster, readContexts, writeContexts } from '.
 import { selectCredentials, type AuthFlags, readCredentials, explicitAuthFlags } from './auth-options.ts'
 import { note, printRows } from '../terminal/output.ts'
 import { readTlsFiles, type TlsFiles, tlsFilesOf, explicitTlsFlags } from './tls-options.ts'
-import { nearestName } from '../../protocol/nearest-name.ts'
+import { nearestName } from '../../protocol/naming/nearest-name.ts'
 
 export function addContexts(program: Command): void {
   const context = program

@@ -9,7 +9,7 @@ import type {
   ExportedConfiguration,
   PlannedChange,
 } from '../../client/index.ts'
-import { printable } from '../../protocol/printable.ts'
+import { printable } from '../../protocol/text/printable.ts'
 import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
 import { plural } from '../terminal/arguments.ts'
 import { EXIT } from '../terminal/exit-codes.ts'

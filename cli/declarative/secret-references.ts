@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { Field, isMapping } from '../../client/admin/declarative/field.ts'
 import type { ConfigurationProblem } from '../../client/admin/declarative/types.ts'
-import { decodeText } from '../../protocol/text-files.ts'
+import { decodeText } from '../../protocol/text/text-files.ts'
 import { readSecretFile } from '../terminal/secret-input.ts'
 
 /** Replaces each reference in `configuration` with its value, or with undefined if it has a problem. Paths are relative to `directory`. */

@@ -1,7 +1,7 @@
 /** Parses the properties files of Kafka clients, and JAAS entries. Errors never quote the input, which contains secrets. */
 import { isUtf8 } from 'node:buffer'
 import { getProperties } from 'properties-file'
-import { decodeText, markOf } from '../../protocol/text-files.ts'
+import { decodeText, markOf } from '../../protocol/text/text-files.ts'
 
 /** The settings that only librdkafka has, and those that only the Java client has. */
 const LIBRDKAFKA_SETTING =

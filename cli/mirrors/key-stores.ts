@@ -6,7 +6,7 @@ import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'
 import { type AsnType, fromBER, OctetString } from 'asn1js'
 import { decrypt, parseJks } from 'jks-js'
 import { AuthenticatedSafe, CertBag, ContentInfo, EncryptedData, PFX, PKCS8ShroudedKeyBag, PrivateKeyInfo, SafeContents } from 'pkijs'
-import { decodeText } from '../../protocol/text-files.ts'
+import { decodeText } from '../../protocol/text/text-files.ts'
 
 export interface KeyStore {
   readonly certificates: X509Certificate[]

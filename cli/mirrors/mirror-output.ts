@@ -1,6 +1,6 @@
 /** Prints the plan and the progress of a mirror. */
 import type { MirrorDescription, MirrorPartition, MirrorPlan } from '../../client/index.ts'
-import { formatDuration } from '../../protocol/units.ts'
+import { formatDuration } from '../../protocol/text/units.ts'
 import { durationText, sizeText } from '../archive/archive-text.ts'
 import { formatRate } from '../cluster/throttle-option.ts'
 import { plural } from '../terminal/arguments.ts'

@@ -3,7 +3,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import type { Command } from 'commander'
 import type { LoadedConfig } from '../../broker/config/config.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { decodeText } from '../../protocol/text-files.ts'
+import { decodeText } from '../../protocol/text/text-files.ts'
 import { collect, pairOf } from '../terminal/arguments.ts'
 import { type TlsFlags, explicitTlsFlags } from '../connection/tls-options.ts'
 

@@ -3,7 +3,7 @@ import type { QueueDescription, QueueName, Tidemark } from '../../client/index.t
 import { targetIn } from '../../protocol/jobs/dead-letter-targets.ts'
 import { deadLetterTopics } from '../../protocol/jobs/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { groupHint } from '../../protocol/group-hint.ts'
+import { groupHint } from '../../protocol/naming/group-hint.ts'
 import { note } from '../terminal/output.ts'
 
 type Admin = Tidemark['admin']

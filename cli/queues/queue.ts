@@ -2,7 +2,7 @@
 import type { Command } from 'commander'
 import type { Admin, PartitionBacklog, QueueDescription } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { isoOf } from '../../protocol/times.ts'
+import { isoOf } from '../../protocol/text/times.ts'
 import { plural, wholeNumber } from '../terminal/arguments.ts'
 import { parseConsumeFormat } from '../records/consume-format.ts'
 import { type DecodeFlags, recordDecoderOf, withDecodeOptions } from '../schemas/schema-options.ts'

@@ -1,7 +1,7 @@
 /** Formats records for `consume`, as JSON or with a format string such as `'%t %p %o %k %v\n'`. The placeholders follow kcat and rpk. */
 import type { Message } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { printable } from '../../protocol/printable.ts'
+import { printable } from '../../protocol/text/printable.ts'
 import type { SchemaNote } from '../../schemas/framing.ts'
 import { jsonText, note } from '../terminal/output.ts'
 

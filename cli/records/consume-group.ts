@@ -2,7 +2,7 @@
 import { ALL_CONDITIONS } from '../../client/group/settings.ts'
 import type { GroupBatch, GroupConsumer, Message, StartPosition, Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { TopicPartition } from '../../protocol/ids.ts'
+import type { TopicPartition } from '../../protocol/naming/ids.ts'
 import { note } from '../terminal/output.ts'
 import type { Printer } from './consume-print.ts'
 

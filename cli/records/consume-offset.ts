@@ -8,10 +8,10 @@
  * 5:10             offsets 5 to 9             @time       at or after a time
  * @time:time       between two times          @-1h:end    from one hour ago to now
  * ```
- * `protocol/times.ts` defines the time syntax.
+ * `protocol/text/times.ts` defines the time syntax.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { dateLength, parseTime } from '../../protocol/times.ts'
+import { dateLength, parseTime } from '../../protocol/text/times.ts'
 import { asUsage } from '../terminal/arguments.ts'
 
 export type OffsetBound =

@@ -1,6 +1,6 @@
 /** Prints the batches that `consume` reads. */
 import type { Message, Tidemark } from '../../client/index.ts'
-import { Filter } from '../../protocol/filter.ts'
+import { Filter } from '../../protocol/records/filter.ts'
 import { write } from '../terminal/output.ts'
 import type { Render } from './consume-format.ts'
 

@@ -5,7 +5,7 @@
 import { isUtf8 } from 'node:buffer'
 import { TextDecoder } from 'node:util'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { markOf, mayBecomeMark, unmarkedUtf16 } from '../../protocol/text-files.ts'
+import { markOf, mayBecomeMark, unmarkedUtf16 } from '../../protocol/text/text-files.ts'
 import { note } from '../terminal/output.ts'
 import { isText } from './lines.ts'
 

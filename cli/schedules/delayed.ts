@@ -2,7 +2,7 @@
 import type { Command } from 'commander'
 import type { DelayedFilter, DelayedRecord } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { isoOf, parseTime } from '../../protocol/times.ts'
+import { isoOf, parseTime } from '../../protocol/text/times.ts'
 import { asUsage, collect, plural, wholeNumber } from '../terminal/arguments.ts'
 import { type DecodeFlags, recordDecoderOf, withDecodeOptions } from '../schemas/schema-options.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'

@@ -1,7 +1,7 @@
 /** Reads a schema from a file, with the references that the command line gives. */
 import { extname } from 'node:path'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { decodeText } from '../../protocol/text-files.ts'
+import { decodeText } from '../../protocol/text/text-files.ts'
 import { SCHEMA_BYTES_MAX, SCHEMA_TYPES, type SchemaType } from '../../schemas/format.ts'
 import type { RegistrySchema, SchemaReference } from '../../schemas/registry-api.ts'
 import { asUsage } from '../terminal/arguments.ts'

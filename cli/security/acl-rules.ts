@@ -2,7 +2,7 @@
 import { ALL_OPERATIONS, kindOf, nameOf, OPERATIONS } from '../../client/admin/acl-text.ts'
 import type { Rule, RuleOperation, RuleResource } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { nearestName } from '../../protocol/nearest-name.ts'
+import { nearestName } from '../../protocol/naming/nearest-name.ts'
 
 export interface RuleFlags {
   readonly read?: boolean

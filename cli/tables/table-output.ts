@@ -1,6 +1,6 @@
 /** Prints the entries of a table. As in `consume`, a key or value that is not UTF-8 appears as `keyBase64` or `valueBase64`. */
 import { isUtf8 } from 'node:buffer'
-import { printable } from '../../protocol/printable.ts'
+import { printable } from '../../protocol/text/printable.ts'
 import { jsonText, type OutputFormat, printOne, printRows, type Row, write } from '../terminal/output.ts'
 
 /** A long list is printed in pages, so that it never has to be in memory as text. */

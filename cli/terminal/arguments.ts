@@ -1,6 +1,6 @@
 /** Parsers and helpers for command-line arguments. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { parseDuration, parseSize } from '../../protocol/units.ts'
+import { parseDuration, parseSize } from '../../protocol/text/units.ts'
 
 /** Splits `key=value` at the first `=`. Throws `USAGE` if there is no `=` or no key. */
 export function pairOf(text: string): [string, string] {

@@ -8,7 +8,7 @@
 import type { Command, Option } from 'commander'
 import type { Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { printable } from '../../protocol/printable.ts'
+import { printable } from '../../protocol/text/printable.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { write } from './output.ts'
 

@@ -3,7 +3,7 @@
  *
  * Control characters in untrusted text are escaped to prevent terminal escape injection.
  */
-import { printable } from '../../protocol/printable.ts'
+import { printable } from '../../protocol/text/printable.ts'
 
 export type OutputFormat = 'table' | 'json' | 'jsonl' | 'yaml'
 

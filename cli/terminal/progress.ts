@@ -1,5 +1,5 @@
 /** Shows the progress of a command on standard error. */
-import { printable } from '../../protocol/printable.ts'
+import { printable } from '../../protocol/text/printable.ts'
 import { note } from './output.ts'
 
 /** A progress bar, shown only on a terminal. */

@@ -1,7 +1,7 @@
 /** The confirmation prompt for destructive commands. */
 import { createInterface } from 'node:readline/promises'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { printable } from '../../protocol/printable.ts'
+import { printable } from '../../protocol/text/printable.ts'
 import type { GlobalOptions } from '../connection/connect.ts'
 import { note } from './output.ts'
 

@@ -3,8 +3,8 @@ import { readFileSync } from 'node:fs'
 import { createInterface } from 'node:readline/promises'
 import { Writable } from 'node:stream'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { printable } from '../../protocol/printable.ts'
-import { decodeSecret } from '../../protocol/text-files.ts'
+import { printable } from '../../protocol/text/printable.ts'
+import { decodeSecret } from '../../protocol/text/text-files.ts'
 
 const LENGTH_MAX = 4096
 

@@ -2,7 +2,7 @@
 import type { Command } from 'commander'
 import type { Admin } from '../../client/admin/admin.ts'
 import { gapsIn } from '../../client/admin/offset-gaps.ts'
-import { countOffsets } from '../../protocol/offset-gaps.ts'
+import { countOffsets } from '../../protocol/records/offset-gaps.ts'
 import { durationOf } from '../terminal/arguments.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { type OutputFormat, printRows, type Row } from '../terminal/output.ts'

@@ -1,6 +1,6 @@
 /** Formats transactions for `tidemark transaction` and `tidemark offsets`. */
 import type { TransactionDescription } from '../../client/admin/transaction-admin.ts'
-import { formatTimeSpan } from '../../protocol/times.ts'
+import { formatTimeSpan } from '../../protocol/text/times.ts'
 
 /** A list of partitions names at most this many. */
 const NAMED_MAX = 3

@@ -7,7 +7,7 @@ import type {
   UnavailablePartition,
 } from '../../client/admin/transaction-admin.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { formatDuration } from '../../protocol/units.ts'
+import { formatDuration } from '../../protocol/text/units.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { wholeNumber } from '../terminal/arguments.ts'
 import { EXIT } from '../terminal/exit-codes.ts'

@@ -8,7 +8,7 @@ import {
 } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
 import type { PartitionLogDescription } from '../../protocol/gen/tidemark/v1/log.ts'
-import { parseTime, type Time } from '../../protocol/times.ts'
+import { parseTime, type Time } from '../../protocol/text/times.ts'
 import type { AdminCall } from './admin-call.ts'
 import { Attempts, changeWithVersionCheck, readCurrentVersion } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'

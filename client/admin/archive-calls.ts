@@ -2,7 +2,7 @@
 import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/archive.ts'
-import { parseTime, type Time } from '../../protocol/times.ts'
+import { parseTime, type Time } from '../../protocol/text/times.ts'
 import { linkAbort } from '../../runtime/abort.ts'
 import { mapConcurrently } from '../../runtime/concurrently.ts'
 import type { CallControl, ClusterClient } from '../cluster-client.ts'

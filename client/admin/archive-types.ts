@@ -1,6 +1,6 @@
 /** The options and results of `tidemark.admin.archive`. */
 import type { TidemarkError } from '../../protocol/errors.ts'
-import type { Time } from '../../protocol/times.ts'
+import type { Time } from '../../protocol/text/times.ts'
 import type { TopicName } from '../topic.ts'
 import type { AdminCall } from './admin-call.ts'
 import type { WithGaps } from './offset-gaps.ts'

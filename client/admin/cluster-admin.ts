@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type ElectLeaderResult, ElectionType, NodeAction, QuorumAction } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
-import { parseSize, type Size } from '../../protocol/units.ts'
+import { parseSize, type Size } from '../../protocol/text/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { Attempts, change as sendChange, changeWithVersionCheck, readCurrentVersion } from './changes.ts'
 import { wireSelection } from './topic-selection.ts'

@@ -8,7 +8,7 @@ import type {
 } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { type RecordJson, recordJson } from '../../protocol/json/record-json.ts'
 import { fromRecordMessage } from '../../protocol/records/record-message.ts'
-import { parseTime, type Time } from '../../protocol/times.ts'
+import { parseTime, type Time } from '../../protocol/text/times.ts'
 import { showNumber } from '../arguments.ts'
 import type { AdminCall } from './admin-call.ts'
 import { inRequests } from '../transport/transport.ts'

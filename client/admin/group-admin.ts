@@ -1,5 +1,5 @@
 /** Administration of consumer groups: lists and describes them, pauses them, and sets or deletes their offsets. */
-import { formatAddress } from '../../protocol/addresses.ts'
+import { formatAddress } from '../../protocol/naming/addresses.ts'
 import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { type AlterConfig, ConfigScope } from '../../protocol/gen/tidemark/v1/cluster.ts'
@@ -14,9 +14,9 @@ import {
   type ResetPartitionResult,
 } from '../../protocol/gen/tidemark/v1/groups.ts'
 import { OffsetPosition } from '../../protocol/gen/tidemark/v1/log.ts'
-import type { TopicPartition } from '../../protocol/ids.ts'
-import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
-import { parseTime } from '../../protocol/times.ts'
+import type { TopicPartition } from '../../protocol/naming/ids.ts'
+import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/naming/internal-topics.ts'
+import { parseTime } from '../../protocol/text/times.ts'
 import { Attempts, change } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { toOffset } from '../consumer/positions.ts'

@@ -1,7 +1,7 @@
 /** Types of the consumer group admin API. Timestamps are milliseconds since the Unix epoch. */
 import type { TidemarkError } from '../../protocol/errors.ts'
-import type { TopicPartition } from '../../protocol/ids.ts'
-import type { Time } from '../../protocol/times.ts'
+import type { TopicPartition } from '../../protocol/naming/ids.ts'
+import type { Time } from '../../protocol/text/times.ts'
 import type { PartitionPosition, PositionLike } from '../types.ts'
 
 /**

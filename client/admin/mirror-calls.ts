@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MirrorGap, MirrorSettings } from '../../protocol/gen/tidemark/v1/mirror_types.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/mirrors.ts'
-import { checkRetentionUnit, parseDuration } from '../../protocol/units.ts'
+import { checkRetentionUnit, parseDuration } from '../../protocol/text/units.ts'
 import { linkAbort } from '../../runtime/abort.ts'
 import { mapConcurrently } from '../../runtime/concurrently.ts'
 import type { ClusterClient } from '../cluster-client.ts'

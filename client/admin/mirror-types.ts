@@ -1,5 +1,5 @@
 /** The options and results of `MirrorAdmin`. */
-import type { Duration, Size } from '../../protocol/units.ts'
+import type { Duration, Size } from '../../protocol/text/units.ts'
 import type { TopicName } from '../topic.ts'
 import type { AdminCall } from './admin-call.ts'
 

@@ -1,5 +1,5 @@
 /** Converts the gaps of a restored partition between the wire format and the library's types. */
-import type { Gaps } from '../../protocol/offset-gaps.ts'
+import type { Gaps } from '../../protocol/records/offset-gaps.ts'
 import { withJson } from '../json-form.ts'
 
 /** Offsets that a restore has skipped, and that have no records: from `startOffset` up to, but excluding, `endOffset`. */

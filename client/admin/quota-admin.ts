@@ -1,5 +1,5 @@
 /** Administration of produce and consume byte-rate quotas. */
-import { parseSize, type Size } from '../../protocol/units.ts'
+import { parseSize, type Size } from '../../protocol/text/units.ts'
 import type { AdminCall } from './admin-call.ts'
 import { change } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'

@@ -1,6 +1,6 @@
 /** Describes which records a change of topic settings makes eligible for deletion. */
 import { isCompacted, isRetentionLimited, type TopicConfig } from '../../protocol/settings/topic-config.ts'
-import { formatDuration, formatSize } from '../../protocol/units.ts'
+import { formatDuration, formatSize } from '../../protocol/text/units.ts'
 
 /** The records that the settings `before` retain but the settings `after` delete. */
 export function recordDeletions(before: TopicConfig, after: TopicConfig): string[] {

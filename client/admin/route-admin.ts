@@ -140,7 +140,7 @@ export class RouteAdmin {
 }
 
 async function conditionsOf(filter: CreateRouteOptions['filter']): Promise<string[]> {
-  const { Filter } = await import('../../protocol/filter.ts')
+  const { Filter } = await import('../../protocol/records/filter.ts')
   return [...Filter.from(filter).conditions]
 }
 

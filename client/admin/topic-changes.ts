@@ -10,7 +10,7 @@ import { ConfigScope, type CreateTopic, type CreateTopicResult, type TopicDescri
 import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
 import { storedSpelling } from '../../protocol/settings/setting-spellings.ts'
 import type { Durability, PartitionerName } from '../../protocol/settings/topic-config.ts'
-import { checkRetentionUnit, type Duration, type Size, UINT32_MAX } from '../../protocol/units.ts'
+import { checkRetentionUnit, type Duration, type Size, UINT32_MAX } from '../../protocol/text/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import { Attempts, changeWithVersionCheck, readCurrentTopic, readCurrentVersion } from './changes.ts'

@@ -2,7 +2,7 @@
 import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/transaction_admin.ts'
-import { type TransactionState, UNFINISHED_STATES } from '../../protocol/transaction-states.ts'
+import { type TransactionState, UNFINISHED_STATES } from '../../protocol/transactions/states.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkCall, checkKnown } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'

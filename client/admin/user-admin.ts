@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
 import { existingUserError } from '../../protocol/scram.ts'
-import { parseTime, type Time } from '../../protocol/times.ts'
+import { parseTime, type Time } from '../../protocol/text/times.ts'
 import { change } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkNames } from '../arguments.ts'

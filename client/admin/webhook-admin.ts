@@ -1,7 +1,7 @@
 /** Administration of webhooks. The public API calls them `push`, and the gRPC API calls them subscriptions. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { PushDescription as WireDescription, PushSubscription } from '../../protocol/gen/tidemark/v1/push.ts'
-import { type Duration, parseDuration } from '../../protocol/units.ts'
+import { type Duration, parseDuration } from '../../protocol/text/units.ts'
 import { checkNames, showNumber } from '../arguments.ts'
 import type { AdminCall } from './admin-call.ts'
 import { change } from './changes.ts'

@@ -1,6 +1,6 @@
 /** Validates the client's `tls` option and creates the TLS context from it. */
 import * as grpc from '@grpc/grpc-js'
-import { splitAddress } from '../../protocol/addresses.ts'
+import { splitAddress } from '../../protocol/naming/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Security } from '../../protocol/grpc/grpc-dial.ts'
 import { TlsClient } from '../../runtime/tls-client.ts'

@@ -1,6 +1,6 @@
 /** A consumer without a group. The application chooses the start position and tracks its own offsets. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { TopicPartition } from '../../protocol/ids.ts'
+import type { TopicPartition } from '../../protocol/naming/ids.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkCall, checkKnown } from '../known-options.ts'

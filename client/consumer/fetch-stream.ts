@@ -1,6 +1,6 @@
 /** The stream of fetch requests (long polls) to one node. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { TransferSample } from '../../protocol/adaptive-fetch-size.ts'
+import type { TransferSample } from '../../protocol/grpc/adaptive-fetch-size.ts'
 import type { FetchRequestMessage, FetchResponseMessage, PartitionFetchResultMessage } from '../../protocol/grpc/log-codec.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { RequestStream, type SentRequest } from '../transport/request-stream.ts'

@@ -14,7 +14,7 @@ import { readBaseOffset, readLastOffset, readLeaderEpoch, readRecordCount } from
 import { splitBatches } from '../../protocol/records/batch-reader.ts'
 import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { AdaptiveFetchSize } from '../../protocol/adaptive-fetch-size.ts'
+import { AdaptiveFetchSize } from '../../protocol/grpc/adaptive-fetch-size.ts'
 import type { PartitionFetchResultMessage } from '../../protocol/grpc/log-codec.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'

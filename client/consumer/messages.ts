@@ -1,9 +1,9 @@
 /** Decodes record batches into messages for the application. */
 import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { type RecordPlace, TidemarkError } from '../../protocol/errors.ts'
-import type { Filter } from '../../protocol/filter.ts'
+import type { Filter } from '../../protocol/records/filter.ts'
 import { isForOtherGroup } from '../../protocol/jobs/dead-letters.ts'
-import { offsetAsBigInt } from '../../protocol/offset-bigint.ts'
+import { offsetAsBigInt } from '../../protocol/records/offset-bigint.ts'
 import { recordJson } from '../../protocol/json/record-json.ts'
 import { RecordScanner } from '../../protocol/records/record-scanner.ts'
 import { schemaFilter } from '../record-filter.ts'

@@ -1,9 +1,9 @@
 /** Resolves start and end positions (`earliest`, `latest`, a timestamp and so on) to offsets. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type ListOffsetsPartition, OffsetPosition, type PartitionOffset } from '../../protocol/gen/tidemark/v1/log.ts'
-import type { TopicPartition } from '../../protocol/ids.ts'
-import { countOffsets, stepBack } from '../../protocol/offset-gaps.ts'
-import { parseTime } from '../../protocol/times.ts'
+import type { TopicPartition } from '../../protocol/naming/ids.ts'
+import { countOffsets, stepBack } from '../../protocol/records/offset-gaps.ts'
+import { parseTime } from '../../protocol/text/times.ts'
 import { leaderAddress, leaderEpochPlusOne } from '../topic-metadata.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import { partitionError } from '../leader-calls.ts'

@@ -5,8 +5,8 @@
  */
 import { readLastOffset, readLeaderEpoch } from '../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { TopicPartition } from '../../protocol/ids.ts'
-import { offsetAsBigInt } from '../../protocol/offset-bigint.ts'
+import type { TopicPartition } from '../../protocol/naming/ids.ts'
+import { offsetAsBigInt } from '../../protocol/records/offset-bigint.ts'
 import type { RecordScanner } from '../../protocol/records/record-scanner.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { BACKOFF_MAX_MS, cancelled, untilAborted } from '../../protocol/retry.ts'

@@ -1,7 +1,7 @@
 /** Parses and validates consumer options. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { Filter } from '../../protocol/filter.ts'
-import { type Duration, parseDuration, parseSize, UINT32_MAX } from '../../protocol/units.ts'
+import { Filter } from '../../protocol/records/filter.ts'
+import { type Duration, parseDuration, parseSize, UINT32_MAX } from '../../protocol/text/units.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import type { ConsumerOptions, OnDecodeError, ReadingOptions, StartPosition } from '../types.ts'
 import type { FetchSettings } from './fetch-stream.ts'

@@ -6,8 +6,8 @@
  * the work from the previous assignment has ended, so the same record is never in flight twice.
  */
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
-import type { TopicPartition } from '../../protocol/ids.ts'
-import { formatDuration } from '../../protocol/units.ts'
+import type { TopicPartition } from '../../protocol/naming/ids.ts'
+import { formatDuration } from '../../protocol/text/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { PartitionFetch } from '../consumer/partition-fetch.ts'
 import type { Reader } from '../consumer/reader.ts'

@@ -7,7 +7,7 @@
  */
 import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { TopicPartition } from '../../protocol/ids.ts'
+import type { TopicPartition } from '../../protocol/naming/ids.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { type MessageBatch, streamOf } from '../consumer/messages.ts'
 import { portionsOf, type TakenBatch } from '../consumer/reader.ts'

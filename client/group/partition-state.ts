@@ -1,6 +1,6 @@
 /** The client-side state of one assigned partition: its in-flight work, its seeks, and its requested and confirmed commits. */
 import type { TidemarkError } from '../../protocol/errors.ts'
-import { encodeUuid } from '../../protocol/ids.ts'
+import { encodeUuid } from '../../protocol/naming/ids.ts'
 import type { PartitionFetch } from '../consumer/partition-fetch.ts'
 import type { Claim } from '../offset-stores/claim.ts'
 import type { AssignedPartition } from './types.ts'

@@ -4,7 +4,7 @@
  * Work is in flight from when the application receives a message or batch until it marks it as done.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { TopicPartition } from '../../protocol/ids.ts'
+import type { TopicPartition } from '../../protocol/naming/ids.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { nextTurn } from '../../runtime/turns.ts'
 import type { ClusterClient } from '../cluster-client.ts'

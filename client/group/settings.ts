@@ -1,8 +1,8 @@
 /** Parses and validates the options of a group consumer. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { Filter } from '../../protocol/filter.ts'
-import { validateGroupId } from '../../protocol/names.ts'
-import { parseDuration, UINT32_MAX } from '../../protocol/units.ts'
+import { Filter } from '../../protocol/records/filter.ts'
+import { validateGroupId } from '../../protocol/naming/names.ts'
+import { parseDuration, UINT32_MAX } from '../../protocol/text/units.ts'
 import { checkStart, type ConsumerSettings, KNOWN_READING, readingSettings } from '../consumer/settings.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import { type DatabaseOffsetStore, type OffsetTable, TABLE } from '../offset-stores/table.ts'

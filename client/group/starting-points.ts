@@ -4,7 +4,7 @@
  */
 import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { encodeUuid } from '../../protocol/ids.ts'
+import { encodeUuid } from '../../protocol/naming/ids.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { startOffsets, toReadOffset } from '../consumer/positions.ts'

@@ -1,6 +1,6 @@
 /** The public types of the group consumer. */
-import type { TopicPartition } from '../../protocol/ids.ts'
-import type { Duration } from '../../protocol/units.ts'
+import type { TopicPartition } from '../../protocol/naming/ids.ts'
+import type { Duration } from '../../protocol/text/units.ts'
 import type { MessageBatch } from '../consumer/messages.ts'
 import type { DatabaseOffsetStore } from '../offset-stores/table.ts'
 import type { Transaction } from '../transactions/types.ts'

@@ -1,6 +1,6 @@
 /** Stall detection, so that a stuck consumer fails with `STALLED` instead of hanging. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { formatDuration } from '../../protocol/units.ts'
+import { formatDuration } from '../../protocol/text/units.ts'
 import type { PartitionState, Work } from './partition-state.ts'
 
 export interface MemberHealth {

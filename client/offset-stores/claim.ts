@@ -6,7 +6,7 @@
  * stored offset. This one path covers zombies, rewinds, locked databases and commits with an unknown outcome.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { OFFSET_MAX } from '../../protocol/ids.ts'
+import { OFFSET_MAX } from '../../protocol/naming/ids.ts'
 import { Reject } from '../queue/reject.ts'
 import type { TimeSlice } from '../time-slice.ts'
 import { type OffsetChange, type OffsetRow, type OffsetTable, StoreError } from './table.ts'

@@ -1,7 +1,7 @@
 /** Stores a group's offsets in the application's PostgreSQL database. */
 import type { EventEmitter } from 'node:events'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { type Duration, parseDuration } from '../../protocol/units.ts'
+import { type Duration, parseDuration } from '../../protocol/text/units.ts'
 import type { GroupBatch, GroupMessage } from '../group/types.ts'
 import { checkKnown } from '../known-options.ts'
 import { Reject } from '../queue/reject.ts'

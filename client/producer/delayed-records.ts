@@ -4,7 +4,7 @@
  * Each topic has one request in flight at a time, and records that arrive meanwhile are batched into the next. A retry carries the same
  * producer id and sequence, so nodes can deduplicate it.
  */
-import { DELAYED_RECORDS_MAX, type DueTime } from '../../protocol/delays.ts'
+import { DELAYED_RECORDS_MAX, type DueTime } from '../../protocol/records/delays.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { DelayedRecord } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { sequenceAfter } from '../../protocol/records/batch-header.ts'

@@ -1,6 +1,6 @@
 /** Chooses the partition of a record: its explicit partition, the hash of its key, or the sticky partition. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { partitionForKey } from '../../protocol/partitioner.ts'
+import { partitionForKey } from '../../protocol/records/partitioner.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import type { PartitionQueue } from './partition-queue.ts'
 import type { EncodedRecord } from './record-encoding.ts'

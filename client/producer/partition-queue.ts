@@ -4,7 +4,7 @@ import { BATCH_BYTES_INITIAL, BatchBuilder, NO_PRODUCER, type ProducerStamp } fr
 import { readPlainRecords } from '../../protocol/records/batch-reader.ts'
 import type { CompressionName } from '../../protocol/compression/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { offsetAsBigInt } from '../../protocol/offset-bigint.ts'
+import { offsetAsBigInt } from '../../protocol/records/offset-bigint.ts'
 import type { BatchBuffers } from './batch-buffers.ts'
 import { receiptOf, type SendGroup } from './send-group.ts'
 import { type EncodedRecord } from './record-encoding.ts'

@@ -3,7 +3,7 @@
  * record options are refused.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { nearestName } from '../../protocol/nearest-name.ts'
+import { nearestName } from '../../protocol/naming/nearest-name.ts'
 import { argumentError, isObject } from '../arguments.ts'
 import type { OutgoingRecord } from '../types.ts'
 

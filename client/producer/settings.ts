@@ -1,8 +1,8 @@
 /** Parses and validates producer options. */
 import { type CompressionName, codecNumber } from '../../protocol/compression/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { DUPLICATE_WINDOW } from '../../protocol/ids.ts'
-import { parseDuration, parseSize, UINT32_MAX } from '../../protocol/units.ts'
+import { DUPLICATE_WINDOW } from '../../protocol/naming/ids.ts'
+import { parseDuration, parseSize, UINT32_MAX } from '../../protocol/text/units.ts'
 import { showNumber } from '../arguments.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import type { Acks, ProducerOptions } from '../types.ts'

@@ -13,7 +13,7 @@ import {
   planJob,
 } from '../../protocol/jobs/job-options.ts'
 import { untilAborted } from '../../protocol/retry.ts'
-import type { Duration } from '../../protocol/units.ts'
+import type { Duration } from '../../protocol/text/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import { type EncodedRecord, EXACT_DUE, encodeRecord, withOwnBytes } from '../producer/record-encoding.ts'

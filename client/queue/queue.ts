@@ -1,6 +1,6 @@
 /** Reads a topic as a queue: each record is a job that is leased to one worker of the group at a time. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { Filter } from '../../protocol/filter.ts'
+import { Filter } from '../../protocol/records/filter.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import { type Codec, type CodecLike, codecOf, type ReadTopic, refOf, type TopicRef } from '../topic.ts'

@@ -1,4 +1,4 @@
-import type { Duration } from '../../protocol/units.ts'
+import type { Duration } from '../../protocol/text/units.ts'
 import { brand } from '../../runtime/identity.ts'
 import { pauseMs } from './settings.ts'
 

@@ -1,9 +1,9 @@
 /** Parses and validates the options of queues. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { Filter } from '../../protocol/filter.ts'
-import { validateGroupId } from '../../protocol/names.ts'
+import { Filter } from '../../protocol/records/filter.ts'
+import { validateGroupId } from '../../protocol/naming/names.ts'
 import { type JobLimits, ORDERINGS, type Ordering, PAUSE_MAX_MS, parseLimits, WEIGHT_MAX } from '../../protocol/jobs/queue-policy.ts'
-import { type Duration, formatDuration, parseDuration } from '../../protocol/units.ts'
+import { type Duration, formatDuration, parseDuration } from '../../protocol/text/units.ts'
 import { argumentError, showNumber } from '../arguments.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import type { Codec } from '../topic.ts'

@@ -1,5 +1,5 @@
 /** The public types of the queue API. */
-import type { Duration } from '../../protocol/units.ts'
+import type { Duration } from '../../protocol/text/units.ts'
 import type { CodecOption } from '../topic.ts'
 import type { Transaction } from '../transactions/types.ts'
 import type { Message } from '../types.ts'

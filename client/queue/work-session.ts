@@ -1,7 +1,7 @@
 /** Implements `Queue.work`: runs a handler for each job, concurrently, and settles the job according to the handler's result. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JobOutcome } from '../../protocol/gen/tidemark/v1/queues.ts'
-import { formatDuration } from '../../protocol/units.ts'
+import { formatDuration } from '../../protocol/text/units.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { nextTurn } from '../../runtime/turns.ts'
 import type { ClusterClient } from '../cluster-client.ts'

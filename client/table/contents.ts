@@ -11,7 +11,7 @@
  * Winning versions are stored in parallel arrays instead of objects, which saves memory and garbage collection time.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { formatSize } from '../../protocol/units.ts'
+import { formatSize } from '../../protocol/text/units.ts'
 import { ARRAY_ELEMENT_BYTES, KeyIndex } from './key-index.ts'
 import { latin1Bytes } from './memory.ts'
 

@@ -9,7 +9,7 @@
  */
 import { readBaseOffset, readLastOffset, readRecordCount } from '../../protocol/records/batch-header.ts'
 import { isAbortedOrMarker } from '../../protocol/records/batch-rewrite.ts'
-import { countOffsets } from '../../protocol/offset-gaps.ts'
+import { countOffsets } from '../../protocol/records/offset-gaps.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import type { FetchedBatch } from '../consumer/partition-fetch.ts'
 import type { Probe } from './probe.ts'

@@ -1,6 +1,6 @@
 /** The public option and event types of tables. */
 import type { TidemarkError } from '../../protocol/errors.ts'
-import type { Size } from '../../protocol/units.ts'
+import type { Size } from '../../protocol/text/units.ts'
 import type { OutgoingHeaders } from '../types.ts'
 
 /** Options for `Tidemark.table`. */

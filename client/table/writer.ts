@@ -1,5 +1,5 @@
 /** The writes of a table. Each write resolves once the table has read its record back. Writes to one key run in call order. */
-import { partitionForKey } from '../../protocol/partitioner.ts'
+import { partitionForKey } from '../../protocol/records/partitioner.ts'
 import { untilAborted } from '../../protocol/retry.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import type { Producer } from '../producer/producer.ts'

@@ -1,5 +1,5 @@
 /** Span names and attributes. They follow the OpenTelemetry semantic conventions for messaging, which are not stable yet. */
-import { splitAddress } from '../../protocol/addresses.ts'
+import { splitAddress } from '../../protocol/naming/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isError } from '../../runtime/identity.ts'
 import type { Receipt } from '../types.ts'

@@ -6,7 +6,7 @@
  * first send after the registration is traced. The types below are the parts of the stable 1.x interfaces that the library uses.
  */
 import type { HeaderEntry } from '../../protocol/records/batch-builder.ts'
-import { headerText } from '../../protocol/trace-context.ts'
+import { headerText } from '../../protocol/records/trace-context.ts'
 
 /** An OpenTelemetry context. It is compatible with `Context` of `@opentelemetry/api`. */
 export interface TraceContext {

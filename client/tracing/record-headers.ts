@@ -1,7 +1,7 @@
 /** Adds trace headers to encoded records. It creates new records, so the application's objects are never modified. */
 import { BatchBuilder, type HeaderEntry } from '../../protocol/records/batch-builder.ts'
 import { BATCH_HEADER_BYTES } from '../../protocol/records/batch-header.ts'
-import { headerText, isHeaderNamed, TRACEPARENT, TRACESTATE, traceIdOf } from '../../protocol/trace-context.ts'
+import { headerText, isHeaderNamed, TRACEPARENT, TRACESTATE, traceIdOf } from '../../protocol/records/trace-context.ts'
 import type { EncodedRecord } from '../producer/record-encoding.ts'
 
 /** An upper bound on the size that a node counts for the header that it adds to a delayed record. */

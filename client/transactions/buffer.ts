@@ -1,6 +1,6 @@
 /** Implements `Transaction`: keeps encoded records and acknowledgements in memory until they are committed. */
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
-import { parseDuration } from '../../protocol/units.ts'
+import { parseDuration } from '../../protocol/text/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import type { MessageBatch } from '../consumer/messages.ts'
 import { type EncodedRecord, encodeRecord, isEncoded, isMany, withOwnBytes } from '../producer/record-encoding.ts'

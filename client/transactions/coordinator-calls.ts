@@ -2,7 +2,7 @@
 import { isConnectFailure } from '../../protocol/grpc/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { EndTransactionResponse, ParticipantSet } from '../../protocol/gen/tidemark/v1/transactions.ts'
-import { TRANSACTION_HEARTBEAT_MS } from '../../protocol/transactions.ts'
+import { TRANSACTION_HEARTBEAT_MS } from '../../protocol/transactions/limits.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { CallControl, ClusterClient } from '../cluster-client.ts'
 import type { TransactionIdentity } from './enlistment.ts'

@@ -1,8 +1,8 @@
 /** Tracks the participants of one attempt of a transaction, and the sequence numbers of its partitions. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ParticipantSet } from '../../protocol/gen/tidemark/v1/transactions.ts'
-import { topicIdOf } from '../../protocol/ids.ts'
-import { PARTICIPANTS_MAX } from '../../protocol/transactions.ts'
+import { topicIdOf } from '../../protocol/naming/ids.ts'
+import { PARTICIPANTS_MAX } from '../../protocol/transactions/limits.ts'
 import type { SequenceState } from '../producer/partition-queue.ts'
 import type { TransactionIdentity } from './enlistment.ts'
 

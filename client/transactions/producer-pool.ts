@@ -1,7 +1,7 @@
 /** A bounded pool of transactional producers. Each runs one transaction at a time, and is allocated from the cluster on demand. */
 import { untilAborted } from '../../protocol/retry.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { LIBRARY_PRODUCER_EXPIRY_MS, TRANSACTION_EPOCH_MAX } from '../../protocol/transactions.ts'
+import { LIBRARY_PRODUCER_EXPIRY_MS, TRANSACTION_EPOCH_MAX } from '../../protocol/transactions/limits.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import type { TransactionIdentity } from './enlistment.ts'
 

@@ -6,7 +6,7 @@
  */
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
-import { parseDuration, parseSize } from '../../protocol/units.ts'
+import { parseDuration, parseSize } from '../../protocol/text/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import { ProduceStreams } from '../producer/produce-streams.ts'

@@ -1,7 +1,7 @@
 /** One transaction from its start to its result: chooses how to write it, resends it after a transient abort, and handles cancellation. */
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { backoffMs, cancelled, sleep } from '../../protocol/retry.ts'
-import { formatDuration } from '../../protocol/units.ts'
+import { formatDuration } from '../../protocol/text/units.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { EncodedRecord } from '../producer/record-encoding.ts'
 import type { ProducerSettings } from '../producer/settings.ts'

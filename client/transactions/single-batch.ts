@@ -1,7 +1,7 @@
 /** Writes a transaction that fits into one batch of one partition as an ordinary idempotent send. A batch is atomic without a coordinator. */
 import { BATCH_HEADER_BYTES } from '../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { partitionForKey } from '../../protocol/partitioner.ts'
+import { partitionForKey } from '../../protocol/records/partitioner.ts'
 import { untilAborted } from '../../protocol/retry.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import { Pipeline } from '../producer/pipeline.ts'

@@ -1,6 +1,6 @@
 /** The public types of transactions. */
 import type { CompressionName } from '../../protocol/compression/compression.ts'
-import type { Duration, Size } from '../../protocol/units.ts'
+import type { Duration, Size } from '../../protocol/text/units.ts'
 import type { MessageBatch } from '../consumer/messages.ts'
 import type { AddOptions, JobTarget } from '../queue/add-types.ts'
 import type { WrittenTopic } from '../topic.ts'

@@ -5,7 +5,7 @@
  * Such a node counts as unavailable, because the other nodes may still serve the client. The error is final only when every known address
  * belongs to another cluster.
  */
-import { formatAddress } from '../../protocol/addresses.ts'
+import { formatAddress } from '../../protocol/naming/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { DescribeClusterResponse, DescribeTopicsResponse } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { otherClusterError } from '../../protocol/grpc/cluster-id.ts'

@@ -5,7 +5,7 @@
 import * as grpc from '@grpc/grpc-js'
 import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
-import { OUTCOME_TRAILER } from '../../protocol/forwarding.ts'
+import { OUTCOME_TRAILER } from '../../protocol/grpc/forwarding.ts'
 import { CLUSTER_ID_HEADER } from '../../protocol/grpc/cluster-id.ts'
 import type { DirectMethod } from '../../protocol/grpc/direct-stream.ts'
 import { CHANNEL_OPTIONS, type Dial, dialGrpc, dialSecurely, type GrpcClient, watchRulesOf } from '../../protocol/grpc/grpc-dial.ts'

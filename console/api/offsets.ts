@@ -1,4 +1,4 @@
-/** Offset arithmetic for restored partitions, as in `protocol/offset-gaps.ts`, which the browser must not load. */
+/** Offset arithmetic for restored partitions, as in `protocol/records/offset-gaps.ts`, which the browser must not load. */
 import type { OffsetGaps } from '../../protocol/gen/tidemark/v1/log.ts'
 import { numberOf } from '../parts/format.ts'
 import type { Json } from './call.ts'

@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { AccessRecord, type MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { existingUserError, SCRAM_MECHANISMS } from '../../protocol/scram.ts'
-import type { AlterAccessRequest } from '../requests.ts'
+import type { AlterAccessRequest } from '../requests/requests.ts'
 import type { AccessChange, AccessEntry } from './access-entry.ts'
 import { targetOwnerMarks } from './dead-letter-targets.ts'
 import type { Decision } from './decision.ts'

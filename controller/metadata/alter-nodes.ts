@@ -1,8 +1,8 @@
 /** Draining, undraining and removing nodes. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { machineCount } from '../machines.ts'
-import type { AlterNode, AlterNodeResult, AlterNodesRequest, AlterNodesResponse } from '../requests.ts'
+import { machineCount } from './machines.ts'
+import type { AlterNode, AlterNodeResult, AlterNodesRequest, AlterNodesResponse } from '../requests/requests.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import type { MetadataImage } from './image.ts'
 import { checkUnchanged, existingNode, targetReplicas } from './lookup.ts'

@@ -1,7 +1,7 @@
 /** Validates and applies the ISR changes that partition leaders request. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord, PartitionRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import type { AlterPartition, AlterPartitionResult, AlterPartitionsRequest, AlterPartitionsResponse } from '../requests.ts'
+import type { AlterPartition, AlterPartitionResult, AlterPartitionsRequest, AlterPartitionsResponse } from '../requests/requests.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import { type MetadataImage, type PartitionMetadata, partitionRecord, type TopicMetadata } from './image.ts'
 import { requiredIsrSize, topicById } from './lookup.ts'

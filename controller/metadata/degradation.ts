@@ -5,7 +5,7 @@
  * `min.insync.replicas` needs it (`partition-change.ts`). It keeps replicating, so it can rejoin an ISR at once when another node fails.
  */
 import type { Degradation, MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { machineCount } from '../machines.ts'
+import { machineCount } from './machines.ts'
 import type { MetadataImage, NodeMetadata } from './image.ts'
 import { isAvailable } from './lookup.ts'
 import { changeEach, stateRecord } from './node-states.ts'

@@ -1,7 +1,7 @@
 /** Removes replicas that are corrupt or have lost records from the ISR and from the eligible leader replicas (ELR). Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import type { DistrustedReplica, DistrustReplicaResult, DistrustReplicasRequest, DistrustReplicasResponse } from '../requests.ts'
+import type { DistrustedReplica, DistrustReplicaResult, DistrustReplicasRequest, DistrustReplicasResponse } from '../requests/requests.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import type { MetadataImage } from './image.ts'
 import { topicById } from './lookup.ts'

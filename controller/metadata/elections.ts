@@ -1,7 +1,7 @@
 /** Leader elections requested by an operator. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord, PartitionRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import type { ElectLeaderResult, ElectLeadersRequest, ElectLeadersResponse } from '../requests.ts'
+import type { ElectLeaderResult, ElectLeadersRequest, ElectLeadersResponse } from '../requests/requests.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import type { MetadataImage, PartitionMetadata, TopicMetadata } from './image.ts'
 import { chooseLeader, type ReportedLogsOf } from './log-comparison.ts'

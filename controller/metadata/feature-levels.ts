@@ -7,7 +7,7 @@
  * A node declares its level as build metadata in the version that it registers with (`0.1.0+level.2`). A separate field would not survive a
  * rolling upgrade: older controllers drop unknown fields when they encode a registration or a snapshot, but they keep the version.
  */
-import { formatAddress } from '../../protocol/addresses.ts'
+import { formatAddress } from '../../protocol/naming/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Decision } from './decision.ts'
 import type { MetadataImage, NodeMetadata } from './image.ts'

@@ -6,7 +6,7 @@
  * to match it. A damaged log is a prefix of an intact one, so the greater of two eligible logs is complete unless both disks are damaged.
  */
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import type { LogReport } from '../requests.ts'
+import type { LogReport } from '../requests/requests.ts'
 import type { MetadataImage, PartitionMetadata } from './image.ts'
 import { topicById } from './lookup.ts'
 import { changePartition, type NodeStates, nodeStates } from './partition-change.ts'

@@ -1,8 +1,8 @@
 /** Image lookups and validations shared by the decision functions. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { isInternalTopic } from '../../protocol/internal-topics.ts'
+import { isInternalTopic } from '../../protocol/naming/internal-topics.ts'
 import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
-import { type MachineOf, machinesAmong } from '../machines.ts'
+import { type MachineOf, machinesAmong } from './machines.ts'
 import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } from './image.ts'
 
 /** Returns the named topic, which may be an internal one. Throws `UNKNOWN_TOPIC` if it does not exist. */

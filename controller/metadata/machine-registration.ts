@@ -5,8 +5,8 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { coresToRun, machineNodeIds, machineOf } from '../machines.ts'
-import type { RegisterNodeRequest } from '../requests.ts'
+import { coresToRun, machineNodeIds, machineOf } from './machines.ts'
+import type { RegisterNodeRequest } from '../requests/requests.ts'
 import type { MetadataImage } from './image.ts'
 
 /** Throws `NODE_IN_USE` if the id of the node, or of one of its additional nodes, belongs to another machine. */

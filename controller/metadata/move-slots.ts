@@ -1,5 +1,5 @@
 /** Limits the automatic reassignments that run at a time, because each copies a whole partition. Pure. */
-import { machineCount } from '../machines.ts'
+import { machineCount } from './machines.ts'
 import type { MetadataImage, NodeMetadata, PartitionMetadata } from './image.ts'
 import { allBrokers, isReassigning } from './lookup.ts'
 import type { NodeStates } from './partition-change.ts'

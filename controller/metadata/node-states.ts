@@ -1,7 +1,7 @@
 /** Computes the partition changes when a node registers, is fenced or unfenced, has a full disk, or shuts down. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import type { HeartbeatRequest, RegisterNodeRequest } from '../requests.ts'
+import type { HeartbeatRequest, RegisterNodeRequest } from '../requests/requests.ts'
 import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } from './image.ts'
 import { changePartition, type LeadingState, type NodeStates, nodeStates, type PartitionUpdate } from './partition-change.ts'
 

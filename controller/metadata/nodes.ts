@@ -1,8 +1,8 @@
 /** Cluster id assignment, node registration, heartbeats and producer id allocation. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { isUuid } from '../../protocol/ids.ts'
-import { CORES_MAX, nodeCountFor } from '../machines.ts'
-import type { HeartbeatRequest, NodeIncarnation, ProducerIdBlock, RegisterNodeRequest, RegisterNodeResponse } from '../requests.ts'
+import { isUuid } from '../../protocol/naming/ids.ts'
+import { CORES_MAX, nodeCountFor } from './machines.ts'
+import type { HeartbeatRequest, NodeIncarnation, ProducerIdBlock, RegisterNodeRequest, RegisterNodeResponse } from '../requests/requests.ts'
 import type { Decision } from './decision.ts'
 import { BASE_FEATURE_LEVEL, checkNodeLevel } from './feature-levels.ts'
 import type { MetadataImage, NodeMetadata } from './image.ts'

@@ -19,7 +19,7 @@
  * ```
  */
 import type { MetadataRecord, PartitionRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { type MachineOf, machinesIn } from '../machines.ts'
+import { type MachineOf, machinesIn } from './machines.ts'
 import { featureLevelOf, levelOf } from './feature-levels.ts'
 import {
   type MetadataImage,

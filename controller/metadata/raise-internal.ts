@@ -5,8 +5,8 @@
  * deliberate choice.
  */
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { INTERNAL_TOPICS, isInternalTopic } from '../../protocol/internal-topics.ts'
-import { machineCount } from '../machines.ts'
+import { INTERNAL_TOPICS, isInternalTopic } from '../../protocol/naming/internal-topics.ts'
+import { machineCount } from './machines.ts'
 import { setMinIsr } from './configs.ts'
 import { startReassignment } from './balancing.ts'
 import type { MetadataImage, NodeMetadata } from './image.ts'

@@ -6,7 +6,7 @@
  */
 import type { SpaceReport } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { machineCount, machineOf, machinesIn } from '../machines.ts'
+import { machineCount, machineOf, machinesIn } from './machines.ts'
 import { implicitMinIsrRecord } from './config-records.ts'
 import { withMinIsrEffects } from './configs.ts'
 import { defaultReplicasRecords, hasFewReplicas } from './default-replicas.ts'

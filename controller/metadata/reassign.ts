@@ -11,8 +11,14 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { machinesIn } from '../machines.ts'
-import type { ListReassignmentsResponse, ReassignPartition, ReassignRequest, ReassignResponse, ReassignResult } from '../requests.ts'
+import { machinesIn } from './machines.ts'
+import type {
+  ListReassignmentsResponse,
+  ReassignPartition,
+  ReassignRequest,
+  ReassignResponse,
+  ReassignResult,
+} from '../requests/requests.ts'
 import { applyBatch } from './apply.ts'
 import { setMinIsr } from './configs.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'

@@ -1,6 +1,6 @@
 /** Counts each node's replicas and preferred leaderships, assuming that all reassignments complete. */
-import { machinesAmong, machinesIn } from '../machines.ts'
-import { rackOf } from '../placement.ts'
+import { machinesAmong, machinesIn } from './machines.ts'
+import { rackOf } from './placement.ts'
 import type { MetadataImage } from './image.ts'
 import { targetReplicas } from './lookup.ts'
 

@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { RestoredTopic, RestoreMetadataRequest } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { isInternalTopic } from '../../protocol/internal-topics.ts'
+import { isInternalTopic } from '../../protocol/naming/internal-topics.ts'
 import { accessKey } from './access.ts'
 import { applyBatch } from './apply.ts'
 import { archiveRecord } from './archives.ts'

@@ -1,7 +1,7 @@
 /** Route definitions in the cluster metadata. Pure. */
 import { type MetadataRecord, StoredRoute } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { findPath, type Hop } from '../../protocol/route-paths.ts'
-import type { AlterRouteRequest } from '../requests.ts'
+import { findPath, type Hop } from '../../protocol/jobs/route-paths.ts'
+import type { AlterRouteRequest } from '../requests/requests.ts'
 import { linksByTarget } from './dead-letter-targets.ts'
 import type { Decision } from './decision.ts'
 import { levelOf, raiseFeatureLevel } from './feature-levels.ts'

@@ -4,7 +4,7 @@
  * Replicas share a rack if the partition was created before enough racks had registered, or before the nodes had a `rack` setting.
  */
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { rackOf } from '../placement.ts'
+import { rackOf } from './placement.ts'
 import { startReassignment } from './balancing.ts'
 import type { MetadataImage } from './image.ts'
 import { brokersOf, isReassigning, targetReplicas, undrainedBrokers } from './lookup.ts'

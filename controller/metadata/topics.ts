@@ -3,11 +3,11 @@ import { clusterNumber } from '../../protocol/settings/cluster-config.ts'
 import { targetIn } from '../../protocol/jobs/dead-letter-targets.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { INTERNAL_TOPICS, isInternalTopic } from '../../protocol/internal-topics.ts'
-import { topicCollisionKey, validateTopicName } from '../../protocol/names.ts'
+import { INTERNAL_TOPICS, isInternalTopic } from '../../protocol/naming/internal-topics.ts'
+import { topicCollisionKey, validateTopicName } from '../../protocol/naming/names.ts'
 import { NEW_TOPIC_PARTITIONER } from '../../protocol/settings/topic-config.ts'
-import { machineCount } from '../machines.ts'
-import { placementNodes, placeReplicas } from '../placement.ts'
+import { machineCount } from './machines.ts'
+import { placementNodes, placeReplicas } from './placement.ts'
 import type {
   CreateTopic,
   CreateTopicResult,
@@ -18,7 +18,7 @@ import type {
   GrowTopicsRequest,
   TopicResult,
   TopicResults,
-} from '../requests.ts'
+} from '../requests/requests.ts'
 import { configRecord, implicitMinIsrRecord, withRequiredLevel } from './config-records.ts'
 import { checkMinIsrSupported, checkNewSettings } from './configs.ts'
 import { deadLetterRecords, TargetChanges } from './dead-letter-targets.ts'

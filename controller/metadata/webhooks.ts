@@ -1,6 +1,6 @@
 /** Webhook definitions in the cluster metadata, where they are stored as push subscriptions. Pure. */
 import { type MetadataRecord, StoredSubscription } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import type { AlterPushRequest } from '../requests.ts'
+import type { AlterPushRequest } from '../requests/requests.ts'
 import type { Decision } from './decision.ts'
 import type { MetadataImage } from './image.ts'
 import { checkResourceName, isApplied, refusal, sortedByName } from './named-resources.ts'

@@ -15,7 +15,7 @@ import type { Log } from '../../runtime/runtime.ts'
 import { snapshotFromBytes } from './quorum-codec.ts'
 import { type Message, makeMessage } from '../raft/messages.ts'
 import type { RawNode } from '../raft/raw-node.ts'
-import type { QuorumVoter } from '../requests.ts'
+import type { QuorumVoter } from '../requests/requests.ts'
 
 /** The term of the first snapshot. No leader is ever elected in it. */
 const FIRST_TERM = 1

@@ -1,6 +1,6 @@
 /** Tracks, on the metadata log's leader, each follower's last contact time and last caught-up time. Kept in memory only. */
 import type { Clock } from '../../runtime/runtime.ts'
-import type { FollowerAges } from '../requests.ts'
+import type { FollowerAges } from '../requests/requests.ts'
 
 interface Contact {
   readonly atMs: number

@@ -6,11 +6,11 @@ import type * as grpc from '@grpc/grpc-js'
 import type { ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { type QuorumMessage, type QuorumSendResponse, QuorumService } from '../../protocol/gen/tidemark/v1/quorum.ts'
 import type { Clock } from '../../runtime/runtime.ts'
-import type { PeerChannels } from '../peer-channels.ts'
+import type { PeerChannels } from '../peers/peer-channels.ts'
 import { messageToWire } from './quorum-codec.ts'
 import type { QuorumReceiver, QuorumSender, QuorumTransport } from './quorum-transport.ts'
 import type { Message } from '../raft/messages.ts'
-import type { QuorumVoter } from '../requests.ts'
+import type { QuorumVoter } from '../requests/requests.ts'
 
 /** Maximum number of messages buffered per controller. */
 const WAITING_MAX = 256

@@ -9,7 +9,7 @@ import type { MetadataImage } from '../metadata/image.ts'
 import type { QuorumMembers } from './quorum-members.ts'
 import type { ConfChange } from '../raft/messages.ts'
 import type { Status } from '../raft/raw-node.ts'
-import type { AlterQuorumRequest, DescribeQuorumResponse, QuorumMember, QuorumObserver, QuorumVoter } from '../requests.ts'
+import type { AlterQuorumRequest, DescribeQuorumResponse, QuorumMember, QuorumObserver, QuorumVoter } from '../requests/requests.ts'
 
 /** How long one request waits for a learner to catch up. A retry continues waiting. */
 const CATCH_UP_MS = 8000

@@ -1,5 +1,5 @@
 /** Serializes Raft entries, messages and snapshots for the store and the network. */
-import { detachSlice } from '../../protocol/buffers.ts'
+import { detachSlice } from '../../protocol/bytes/buffers.ts'
 import { asField, encodedField } from '../../protocol/grpc/encoded-fields.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
@@ -14,7 +14,7 @@ import {
 import { VoterDescription as Voter } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { QuorumSender } from './quorum-transport.ts'
 import type { ConfChange, Entry, Message, MessageType, Snapshot } from '../raft/messages.ts'
-import type { QuorumVoter } from '../requests.ts'
+import type { QuorumVoter } from '../requests/requests.ts'
 
 const TYPE_NUMBERS: Readonly<Record<MessageType, QuorumMessageType>> = {
   vote: QuorumMessageType.VOTE,

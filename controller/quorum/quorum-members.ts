@@ -6,7 +6,7 @@
  */
 import { voterOf } from './quorum-codec.ts'
 import type { ConfChange } from '../raft/messages.ts'
-import type { QuorumVoter } from '../requests.ts'
+import type { QuorumVoter } from '../requests/requests.ts'
 
 export class QuorumMembers {
   readonly #members = new Map<number, QuorumVoter>()

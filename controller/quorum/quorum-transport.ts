@@ -1,6 +1,6 @@
 /** The network interface through which the Raft driver exchanges messages with other controllers. */
 import type { Message } from '../raft/messages.ts'
-import type { QuorumVoter } from '../requests.ts'
+import type { QuorumVoter } from '../requests/requests.ts'
 
 /** The sender fields that every message carries. */
 export interface QuorumSender {

@@ -1,14 +1,14 @@
 /**
  * The Raft implementation of `MetadataLog`. It tracks leadership and the pending proposals and reads; `raft-driver.ts` runs the Raft core.
  */
-import { asBuffer, detachSlice } from '../../protocol/buffers.ts'
+import { asBuffer, detachSlice } from '../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { MetadataBatch } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { invariant } from '../../runtime/invariant.ts'
 import type { Timer, Timers } from '../../runtime/runtime.ts'
 import { nextTurn } from '../../runtime/turns.ts'
-import type { MetadataPublisher } from '../metadata-publisher.ts'
-import type { Leadership, LogFollower, MetadataLog, Unfollow } from '../metadata-log.ts'
+import type { MetadataPublisher } from '../feed/metadata-publisher.ts'
+import type { Leadership, LogFollower, MetadataLog, Unfollow } from '../feed/metadata-log.ts'
 import { alterQuorum, describeQuorum } from './quorum-changes.ts'
 import { changeOf, decodeSnapshot, type WholeSnapshot } from './quorum-codec.ts'
 import { QuorumMembers } from './quorum-members.ts'
@@ -17,7 +17,7 @@ import type { ConfChange, Entry } from '../raft/messages.ts'
 import type { ProposeResult, ReadState, Status } from '../raft/raw-node.ts'
 import { MemoryStorage } from '../raft/storage.ts'
 import { quorumReplaced, RaftDriver, type RaftDriverEvents, type RaftDriverOptions } from './raft-driver.ts'
-import type { AlterQuorumRequest, DescribeQuorumResponse, QuorumVoter } from '../requests.ts'
+import type { AlterQuorumRequest, DescribeQuorumResponse, QuorumVoter } from '../requests/requests.ts'
 
 const LARGE_SNAPSHOT_BYTES = 256 * 1024
 

@@ -2,7 +2,7 @@
 import type { QuorumSnapshot } from '../../protocol/gen/tidemark/v1/quorum.ts'
 import { isOutOfFiles, type Runtime } from '../../runtime/runtime.ts'
 import { nextTurn } from '../../runtime/turns.ts'
-import type { MetadataPublisher } from '../metadata-publisher.ts'
+import type { MetadataPublisher } from '../feed/metadata-publisher.ts'
 import { encodedMetadataOf, encodeSnapshot } from './quorum-codec.ts'
 import type { QuorumMembers } from './quorum-members.ts'
 import type { ConfState } from '../raft/messages.ts'

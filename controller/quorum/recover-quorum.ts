@@ -7,7 +7,7 @@
  */
 import { QuorumSnapshot } from '../../protocol/gen/tidemark/v1/quorum.ts'
 import type { MetadataRecord, MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { nodesOfMachine } from '../machines.ts'
+import { nodesOfMachine } from '../metadata/machines.ts'
 import { applyBatch } from '../metadata/apply.ts'
 import { levelOf } from '../metadata/feature-levels.ts'
 import { type MetadataImage, type PartitionMetadata, partitionRecord } from '../metadata/image.ts'
@@ -16,7 +16,7 @@ import { idAfterLoss } from '../metadata/schema-ids.ts'
 import { imageToSnapshot } from '../metadata/snapshot.ts'
 import { snapshotFromBytes } from './quorum-codec.ts'
 import type { RaftState, RaftStore } from './raft-store.ts'
-import type { QuorumVoter } from '../requests.ts'
+import type { QuorumVoter } from '../requests/requests.ts'
 import { readQuorum, type StoredQuorum } from './stored-quorum.ts'
 
 /**

@@ -7,7 +7,7 @@ import { decodeSnapshot } from './quorum-codec.ts'
 import { QuorumMembers } from './quorum-members.ts'
 import { changeMembers } from '../raft/conf-change.ts'
 import type { RaftState } from './raft-store.ts'
-import type { QuorumVoter } from '../requests.ts'
+import type { QuorumVoter } from '../requests/requests.ts'
 
 export interface StoredQuorum {
   /** The index of the newest entry, committed or not. */

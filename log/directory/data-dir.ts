@@ -12,7 +12,7 @@
  * ```
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { encodeUuid } from '../../protocol/ids.ts'
+import { encodeUuid } from '../../protocol/naming/ids.ts'
 import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 import { invariant } from '../../runtime/invariant.ts'
 import type { DirectoryLock, Files, Runtime } from '../../runtime/runtime.ts'

@@ -11,7 +11,7 @@
  * counts as corruption of that one file (`isUnreadable`).
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { formatSize } from '../../protocol/units.ts'
+import { formatSize } from '../../protocol/text/units.ts'
 import { isError, thrownMessage } from '../../runtime/identity.ts'
 import { type Files, isOutOfFiles, type Runtime } from '../../runtime/runtime.ts'
 import { DiskLatency } from './disk-latency.ts'

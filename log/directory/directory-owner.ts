@@ -1,7 +1,7 @@
 /** Manages a data directory's identity file and its clean shutdown marker. */
 import { isDeepStrictEqual } from 'node:util'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { encodeUuid, isUuid } from '../../protocol/ids.ts'
+import { encodeUuid, isUuid } from '../../protocol/naming/ids.ts'
 import { readSmallFile, writeFileAtomic } from '../../runtime/atomic-file.ts'
 import { invariant } from '../../runtime/invariant.ts'
 import type { Files, Runtime } from '../../runtime/runtime.ts'

@@ -6,7 +6,7 @@
  * content: when the directory is created, and before a truncation. Versions up to 0.3.0 ignore it.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { encodeUuid } from '../../protocol/ids.ts'
+import { encodeUuid } from '../../protocol/naming/ids.ts'
 import type { Files, Runtime } from '../../runtime/runtime.ts'
 import { replaceFile } from '../../runtime/atomic-file.ts'
 import { mapConcurrently } from '../../runtime/concurrently.ts'

@@ -2,7 +2,7 @@
  * Divides the disk reserve (`limits.disk_min_free`). Producers cannot use it. Consumers can, because retention keeps unfinished jobs, so
  * only their progress ends the outage. Each use stops at its own level, so that large dead letters leave room for acknowledgements.
  */
-import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC, TRANSACTION_STATE_TOPIC } from '../../protocol/internal-topics.ts'
+import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC, TRANSACTION_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
 
 /** The fraction of the reserve that each use leaves free. The rest is for the metadata and for the checkpoints of retention. */
 export const RESERVE_LEFT = {

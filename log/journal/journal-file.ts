@@ -1,5 +1,5 @@
 /** Appends records to one journal file. As in `LogWriter`, one write and one fsync run at a time, and they overlap. */
-import { totalBytes } from '../../protocol/buffers.ts'
+import { totalBytes } from '../../protocol/bytes/buffers.ts'
 import type { FileHandle, Runtime } from '../../runtime/runtime.ts'
 import { nextTurn } from '../../runtime/turns.ts'
 import { type DirectoryHealth, isDiskFull } from '../directory/directory-health.ts'

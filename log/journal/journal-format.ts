@@ -24,7 +24,7 @@
  * A reused file gets a new salt, which invalidates its old content.
  */
 import { AT, BATCH_HEADER_BYTES, isChecksumValid, readBatchSize } from '../../protocol/records/batch-header.ts'
-import { totalBytes } from '../../protocol/buffers.ts'
+import { totalBytes } from '../../protocol/bytes/buffers.ts'
 import { crc32c } from '../../protocol/records/crc32c.ts'
 
 export const JOURNAL_DIRECTORY = 'journal'

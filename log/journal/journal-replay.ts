@@ -12,7 +12,7 @@ import {
   readLeaderEpoch,
   readRoundedInt64,
 } from '../../protocol/records/batch-header.ts'
-import { totalBytes } from '../../protocol/buffers.ts'
+import { totalBytes } from '../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { readSmallFile } from '../../runtime/atomic-file.ts'
 import type { FileHandle, Files, Runtime } from '../../runtime/runtime.ts'

@@ -7,7 +7,7 @@
  *
  * The journal is only an optimization: whenever it is off, full or unavailable, logs write to their segments directly.
  */
-import { totalBytes } from '../../protocol/buffers.ts'
+import { totalBytes } from '../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import { allOf, mapConcurrently } from '../../runtime/concurrently.ts'

@@ -4,7 +4,7 @@
  * Mispredicted branches dominate the cost of decoding. The decoders therefore copy at least 16 bytes regardless of the length, and let the
  * next copy overwrite the excess. Short copies may also precede their bounds check, so each area of the memory is followed by padding.
  */
-import { EXPORT, instantiate, name, PREAMBLE, SECTION, section, sized, TYPE, unsigned } from '../wasm-encoding.ts'
+import { EXPORT, instantiate, name, PREAMBLE, SECTION, section, sized, TYPE, unsigned } from '../bytes/wasm-encoding.ts'
 import {
   add,
   and,

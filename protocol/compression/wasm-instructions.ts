@@ -1,5 +1,5 @@
 /** WebAssembly instructions as nested expressions. All values are unsigned 32-bit integers, and comparisons yield 0 or 1. */
-import { signed, TYPE } from '../wasm-encoding.ts'
+import { signed, TYPE } from '../bytes/wasm-encoding.ts'
 
 export type Code = readonly number[]
 /** An expression, or a non-negative constant. */

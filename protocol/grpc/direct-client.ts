@@ -5,7 +5,7 @@
  * Messages are held back until the node accepts the handshake. If the node or a proxy does not support direct streams, the owner falls back
  * to gRPC.
  */
-import { splitAddress } from '../addresses.ts'
+import { splitAddress } from '../naming/addresses.ts'
 import { watchConnection, type WatchRules } from './connection-watch.ts'
 import { DIRECT_PREFACE, EMPTY_MESSAGE, type DirectMethod, ENDS_WITH_ERROR, messageFrame } from './direct-stream.ts'
 import { decodeErrorDetail } from './error-wire.ts'
@@ -14,7 +14,7 @@ import { OpenStream } from '../gen/tidemark/v1/log.ts'
 import { writeFrame } from './grpc-frame.ts'
 import { MessageReader } from './message-reader.ts'
 import { isPushed, type MessageStream, type StreamEvents } from './message-stream.ts'
-import { readMemory } from '../read-memory.ts'
+import { readMemory } from '../bytes/read-memory.ts'
 import { type ClientSocket, connectSocket } from '../../runtime/client-socket.ts'
 import type { TlsClient } from '../../runtime/tls-client.ts'
 

@@ -3,7 +3,7 @@
  * allocate nothing per field, and reuse a string that repeats. Integers above 2^53 are rejected.
  */
 import { BinaryReader } from '@bufbuild/protobuf/wire'
-import { totalBytes, utf8Bytes } from '../buffers.ts'
+import { totalBytes, utf8Bytes } from '../bytes/buffers.ts'
 
 const VARINT_BYTES_MAX = 10
 /** The length of a nested message is written afterwards, as a varint that is padded to this size. */

@@ -1,6 +1,6 @@
 /** The names of a queue's companion topics: its dead-letter topic and its results topic. Both contain data of the queue's source topic. */
 import { createHash } from 'node:crypto'
-import { TOPIC_NAME_MAX_LENGTH } from '../names.ts'
+import { TOPIC_NAME_MAX_LENGTH } from '../naming/names.ts'
 
 /** The kinds of companion topics. Each is also the last component of the topic's name. */
 export const COMPANION_KINDS = ['dead', 'results'] as const

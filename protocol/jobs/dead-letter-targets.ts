@@ -1,5 +1,5 @@
 /** A dead-letter target is an ordinary topic that receives the dead letters of other topics' queues, instead of their companion topics. */
-import { GROUP_ID_MAX_LENGTH } from '../names.ts'
+import { GROUP_ID_MAX_LENGTH } from '../naming/names.ts'
 import { sqsGroupOf } from './queue-rules.ts'
 import type { TopicConfig } from '../settings/topic-config.ts'
 

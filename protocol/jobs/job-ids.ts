@@ -6,7 +6,7 @@
  */
 import type { Random } from '../../runtime/runtime.ts'
 import { TidemarkError } from '../errors.ts'
-import { validateGroupId } from '../names.ts'
+import { validateGroupId } from '../naming/names.ts'
 
 export interface JobRef {
   readonly topic: string

@@ -1,14 +1,14 @@
 /** Validates the options of a new job, and derives its due time, token and headers. The library and the HTTP API share this. Pure. */
 import type { Random } from '../../runtime/runtime.ts'
 import type { HeaderEntry } from '../records/batch-builder.ts'
-import { utf8Bytes } from '../buffers.ts'
-import { DELAY_MAX_MS, type DueTime, dueTimeOf } from '../delays.ts'
+import { utf8Bytes } from '../bytes/buffers.ts'
+import { DELAY_MAX_MS, type DueTime, dueTimeOf } from '../records/delays.ts'
 import { TidemarkError } from '../errors.ts'
 import { DEDUPE_BYTES_MAX, DEPENDENCIES_MAX, type JobHeaders, withJobHeaders } from './job-headers.ts'
 import { isTimedToken, newToken, parseJobId, timeOfToken } from './job-ids.ts'
-import { partitionForKey } from '../partitioner.ts'
-import { isoOf, parseTime, type Time } from '../times.ts'
-import { type Duration, parseDuration } from '../units.ts'
+import { partitionForKey } from '../records/partitioner.ts'
+import { isoOf, parseTime, type Time } from '../text/times.ts'
+import { type Duration, parseDuration } from '../text/units.ts'
 
 /** The options of a job. */
 export interface JobOptions {

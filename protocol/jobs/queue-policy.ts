@@ -1,6 +1,6 @@
 /** The filter, ordering and limits that a queue worker requests. Clients and nodes validate them with the same code. */
 import { TidemarkError } from '../errors.ts'
-import { parseDuration } from '../units.ts'
+import { parseDuration } from '../text/units.ts'
 
 /** The index of an ordering is its number in the enum `JobOrder`. */
 export const ORDERINGS = ['none', 'key', 'latest'] as const

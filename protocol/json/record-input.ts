@@ -1,10 +1,10 @@
 /** Parses the JSON form of a record. It accepts the output of HTTP reads and of `consume --json`, so that records can be written again. */
 import type { HeaderEntry } from '../records/batch-builder.ts'
-import { type DueTime, dueTimeOf } from '../delays.ts'
+import { type DueTime, dueTimeOf } from '../records/delays.ts'
 import { TidemarkError } from '../errors.ts'
 import { compactJson, memberSources } from './json-source.ts'
-import { nearestName } from '../nearest-name.ts'
-import { parseTime } from '../times.ts'
+import { nearestName } from '../naming/nearest-name.ts'
+import { parseTime } from '../text/times.ts'
 
 export type JsonObject = Readonly<Record<string, unknown>>
 

@@ -5,7 +5,7 @@
 import { BATCH_HEADER_BYTES, writeBatchHeader } from './batch-header.ts'
 import { type CompressionName, codecNumber, loadCodec, loadedCodec } from '../compression/compression.ts'
 import { TidemarkError } from '../errors.ts'
-import { NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE } from '../ids.ts'
+import { NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE } from '../naming/ids.ts'
 import { varintSize, writeVarint } from './varint.ts'
 
 /** A record header: a name and a value that may be absent. */

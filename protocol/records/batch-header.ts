@@ -25,7 +25,7 @@
  */
 import { crc32c } from './crc32c.ts'
 import { TidemarkError } from '../errors.ts'
-import { OFFSET_MAX } from '../ids.ts'
+import { OFFSET_MAX } from '../naming/ids.ts'
 import { type Cursor, readVarint } from './varint.ts'
 
 export const AT = {

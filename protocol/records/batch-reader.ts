@@ -10,7 +10,7 @@ import {
   NODE_PRODUCER_ID_MIN,
   readBatchHeader,
 } from './batch-header.ts'
-import { sliceOf } from '../buffers.ts'
+import { sliceOf } from '../bytes/buffers.ts'
 import { compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT, loadCodec } from '../compression/compression.ts'
 import { TidemarkError } from '../errors.ts'
 import { type Cursor, readVarint } from './varint.ts'

@@ -27,7 +27,7 @@ import {
   writeInt64,
 } from './batch-header.ts'
 import { codecNumber, compress } from '../compression/compression.ts'
-import { NO_SEQUENCE } from '../ids.ts'
+import { NO_SEQUENCE } from '../naming/ids.ts'
 
 const NO_TIMESTAMP = -1
 

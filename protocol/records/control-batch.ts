@@ -21,7 +21,7 @@ import {
   TRANSACTIONAL_BIT,
   updateChecksum,
 } from './batch-header.ts'
-import { NO_SEQUENCE } from '../ids.ts'
+import { NO_SEQUENCE } from '../naming/ids.ts'
 
 export interface StoredMarker {
   readonly producerId: number

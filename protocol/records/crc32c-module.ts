@@ -13,7 +13,7 @@
  * ```
  * Loading a byte takes one instruction and extracting it from a word takes two, so this is 25% faster than loading two 64-bit words.
  */
-import { EXPORT, name, PREAMBLE, SECTION, section, signed, sized, TYPE, unsigned } from '../wasm-encoding.ts'
+import { EXPORT, name, PREAMBLE, SECTION, section, signed, sized, TYPE, unsigned } from '../bytes/wasm-encoding.ts'
 
 export const CRC_BLOCK_BYTES = 16
 export const CRC_TABLE_COUNT = 16

@@ -14,7 +14,7 @@
  * ```
  * To measure it, run `scripts/bench/codec.ts`.
  */
-import { instantiate } from '../wasm-encoding.ts'
+import { instantiate } from '../bytes/wasm-encoding.ts'
 import { CRC_BLOCK_BYTES, CRC_TABLE_COUNT, CRC_WINDOW_AT, crcModule } from './crc32c-module.ts'
 
 /** The generator 0x1EDC6F41 with its bits reversed. */

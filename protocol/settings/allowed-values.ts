@@ -1,5 +1,5 @@
 /** Describes the allowed values of a node or topic setting for help output and documentation. */
-import { formatDuration, formatSize } from '../units.ts'
+import { formatDuration, formatSize } from '../text/units.ts'
 
 /** The fields of a setting's type that constrain its value. */
 export interface AllowedType {

@@ -5,7 +5,7 @@
 import { TidemarkError } from '../errors.ts'
 import { checkKept, type KeptSetting, keptSetting } from './kept-settings.ts'
 import { checkTopicConfig, parseTopicSetting, topicFeatureOf, TOPIC_SETTINGS, type ValueRules } from './topic-config.ts'
-import { nearestName } from '../nearest-name.ts'
+import { nearestName } from '../naming/nearest-name.ts'
 
 export interface ClusterSetting extends ValueRules {
   /** The default value as text. Empty if the default comes from the node's configuration. */

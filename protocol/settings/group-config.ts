@@ -4,7 +4,7 @@
  */
 import { TidemarkError } from '../errors.ts'
 import { parseSetting, type SettingType } from './setting-types.ts'
-import { nearestName } from '../nearest-name.ts'
+import { nearestName } from '../naming/nearest-name.ts'
 
 /** All settings of a group, parsed. */
 export interface GroupConfig {

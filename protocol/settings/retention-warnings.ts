@@ -1,6 +1,6 @@
 /** Finds retention settings that are valid but probably a mistake: they delete every record at once, or they have no effect. */
 import { HOLD_KEY, isCompacted, isRetentionLimited, parseTopicConfig, type TopicConfig } from './topic-config.ts'
-import { formatDuration } from '../units.ts'
+import { formatDuration } from '../text/units.ts'
 
 type Texts = Readonly<Record<string, string>>
 

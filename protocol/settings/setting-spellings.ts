@@ -7,7 +7,7 @@ import { TidemarkError } from '../errors.ts'
 import { GROUP_SETTINGS } from './group-config.ts'
 import type { SettingType } from './setting-types.ts'
 import { safePeriod, TOPIC_SETTINGS } from './topic-config.ts'
-import { durationAmbiguity, formatDuration, formatSize, parseSize, parseStoredDuration, usesNewSyntax } from '../units.ts'
+import { durationAmbiguity, formatDuration, formatSize, parseSize, parseStoredDuration, usesNewSyntax } from '../text/units.ts'
 
 type Texts = Readonly<Record<string, string>>
 

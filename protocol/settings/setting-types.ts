@@ -1,7 +1,7 @@
 /** The value types that node, topic, group and cluster settings share, and their parser. */
 import { TidemarkError } from '../errors.ts'
-import { groupIdProblem, topicNameProblem } from '../names.ts'
-import { formatDuration, formatSize, parseSize, parseStoredDuration } from '../units.ts'
+import { groupIdProblem, topicNameProblem } from '../naming/names.ts'
+import { formatDuration, formatSize, parseSize, parseStoredDuration } from '../text/units.ts'
 
 export type SettingType =
   | { readonly kind: 'duration'; readonly min: number; readonly max: number; readonly unlimited?: boolean }

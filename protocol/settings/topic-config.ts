@@ -7,9 +7,9 @@
 import { TidemarkError } from '../errors.ts'
 import { parseJavaDouble, parseJavaLong, splitList } from './java-values.ts'
 import { checkKept, keptSetting } from './kept-settings.ts'
-import { durationAmbiguity, formatDuration, formatSize, parseSize, parseStoredDuration } from '../units.ts'
+import { durationAmbiguity, formatDuration, formatSize, parseSize, parseStoredDuration } from '../text/units.ts'
 import { inRange, isUnlimited, parseSetting, type Range, type SettingType, UNLIMITED } from './setting-types.ts'
-import { nearestName } from '../nearest-name.ts'
+import { nearestName } from '../naming/nearest-name.ts'
 
 /**
  * Where a record is stored when it is acknowledged. `fsync`: on disk on every in-sync replica. `replicated`: in memory on every in-sync

@@ -4,7 +4,7 @@
  * Each result is printed with a baseline from the same run, usually a copy of the same bytes, because ratios vary less between machines
  * than absolute values.
  */
-import { partitionForKey } from '../../protocol/partitioner.ts'
+import { partitionForKey } from '../../protocol/records/partitioner.ts'
 import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 import { BATCH_HEADER_BYTES, validateProducedBatch } from '../../protocol/records/batch-header.ts'
 import { readRecords } from '../../protocol/records/batch-reader.ts'

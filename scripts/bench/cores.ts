@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { connect, type Producer, type Tidemark } from '../../client/index.ts'
-import { nodeCountFor } from '../../controller/machines.ts'
+import { nodeCountFor } from '../../controller/metadata/machines.ts'
 import { MachineProcess } from '../../test/support/machine-process.ts'
 import { reservePorts } from '../../test/support/ports.ts'
 import { runTool } from '../tools.ts'

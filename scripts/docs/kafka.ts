@@ -1,6 +1,6 @@
 /** Generates the lists of supported Kafka APIs and tested Kafka clients. */
 import { APIS } from '../../broker/transport/kafka/apis.ts'
-import { CLIENTS } from '../../test/kafka-clients/clients.ts'
+import { CLIENTS } from '../../test/interop/kafka-clients/clients.ts'
 
 export function kafkaTable(): string {
   const rows = APIS.map(({ name, schema, versions }) => `| ${schema.key} | ${name} | ${versions.join(' to ')} |`)

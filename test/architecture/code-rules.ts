@@ -21,7 +21,7 @@ export const LOCAL_CLOCK_USERS: Readonly<Record<string, string>> = {
   'broker/membership/other-cluster.ts': 'computes the age of the data directory from that time',
   'broker/transport/tls/certificates.ts': 'predicts the certificate checks of OpenSSL, which uses the local clock',
   'broker/archive/store/s3-client.ts': 'recognizes a signature that was rejected because of the local clock',
-  'controller/peer-channels.ts': 'grpc-js compares deadlines with the local clock',
+  'controller/peers/peer-channels.ts': 'grpc-js compares deadlines with the local clock',
   'broker/transport/http/connect-calls.ts': 'gives a request the same kind of deadline as grpc-js',
 }
 /** The hot path: every byte of every batch passes through these files. */

@@ -142,7 +142,7 @@ const RESTRICTIONS: readonly Restriction[] = [
   },
   {
     from: /^broker\/coordinator\//,
-    to: /^protocol\/(internal-topics\.ts|gen\/tidemark\/v1\/group)/,
+    to: /^protocol\/(naming\/internal-topics\.ts|gen\/tidemark\/v1\/group)/,
     why: 'the shared coordinator runtime is independent of the features; pass this in through the EntityKind',
   },
   { from: /^(protocol|log|controller|broker|client)\//, to: IO_BUILTINS, why: 'files, clocks, timers and processes come from the Runtime' },
@@ -166,7 +166,7 @@ const RESTRICTIONS: readonly Restriction[] = [
   },
   {
     from: /^scripts\//,
-    to: /^test\/(?!support\/|suites\.ts|kafka-clients\/clients\.ts)/,
+    to: /^test\/(?!support\/|suites\.ts|interop\/kafka-clients\/clients\.ts)/,
     why: 'scripts may use only the shared helpers in test/support/',
   },
   { from: /^test\/support\//, to: /^scripts\//, why: 'scripts depend on test/support/, so it must not depend on them' },

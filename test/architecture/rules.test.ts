@@ -20,7 +20,7 @@ const code = (path: string, text: string): string => messages(checkCode(parseSou
 
 describe('imports', () => {
   const wrong: readonly [path: string, text: string, objection: RegExp][] = [
-    ['runtime/node.ts', "import { x } from '../protocol/ids.ts'", /runtime\/ may import no other module/],
+    ['runtime/node.ts', "import { x } from '../protocol/naming/ids.ts'", /runtime\/ may import no other module/],
     ['test/log/x.test.ts', "import fc from 'fast-check'", /support\/properties\.ts/],
     ['log/retention.ts', "import { x } from '../broker/node/server.ts'", /log\/ may import protocol, runtime/],
     ['log/retention.ts', "import type { X } from '../client/types.ts'", /log\/ may import/],
@@ -34,7 +34,7 @@ describe('imports', () => {
     ['log/retention.ts', "import { connect } from 'node:net'", /must not use the network/],
     ['broker/partitions/partition.ts', "import { randomBytes } from 'node:crypto'", /random\.bytes/],
     ['controller/controller.ts', "import { Level } from 'level'", /level-raft-store/],
-    ['controller/raft/raft.ts', "import { x } from '../../protocol/ids.ts'", /may import only its own files/],
+    ['controller/raft/raft.ts', "import { x } from '../../protocol/naming/ids.ts'", /may import only its own files/],
     ['controller/raft/raft.ts', "import { hash } from 'node:crypto'", /may import only its own files/],
     ['controller/metadata/image.ts', "import { x } from 'node:net'", /sans-I\/O/],
     ['broker/partitions/replication/leader-rules.ts', "import { x } from '../../../runtime/semaphore.ts'", /sans-I\/O/],
@@ -49,7 +49,7 @@ describe('imports', () => {
     ['scripts/bench/main.ts', "import { x } from '../../test/sim/run.ts'", /only the shared helpers/],
     ['test/support/random.ts', "import { x } from '../../scripts/flags.ts'", /must not depend on them/],
     ['broker/coordinator/shard.ts', "import type { X } from '../groups/live-group.ts'", /lower layer/],
-    ['broker/coordinator/shards.ts', "import { X } from '../../protocol/internal-topics.ts'", /independent of the features/],
+    ['broker/coordinator/shards.ts', "import { X } from '../../protocol/naming/internal-topics.ts'", /independent of the features/],
     ['broker/records/operations/logs.ts', "import type { X } from '../../../protocol/gen/tidemark/v1/log.ts'", /their own types/],
     ['broker/records/operations/fetch.ts', "import { x } from '../../../protocol/grpc/log-codec.ts'", /their own types/],
     ['broker/groups/offsets.ts', "import type { X } from '../../protocol/gen/tidemark/v1/groups.ts'", /their own types/],
@@ -68,7 +68,7 @@ describe('imports', () => {
   const right: readonly [path: string, text: string][] = [
     [
       'log/retention.ts',
-      "import { x } from '../protocol/ids.ts'\nimport type { Files } from '../runtime/runtime.ts'\nimport { y } from './checkpoint.ts'",
+      "import { x } from '../protocol/naming/ids.ts'\nimport type { Files } from '../runtime/runtime.ts'\nimport { y } from './checkpoint.ts'",
     ],
     ['cli/node/serve.ts', "import type { X } from '../../broker/node/server.ts'\nconst x = await import('../../broker/node/server.ts')"],
     ['cli/node/log.ts', "const x = await import('../../log/tools/dump.ts')"],

@@ -7,7 +7,7 @@ import type { LibraryTransactionsDeps } from '../../broker/transactions/operatio
 import type { EndTransactionRequest } from '../../broker/transactions/remote-transactions.ts'
 import { type ErrorCode, type Outcome, TidemarkError } from '../../protocol/errors.ts'
 import { sleep } from '../../protocol/retry.ts'
-import { TRANSACTION_EPOCH_MAX } from '../../protocol/transactions.ts'
+import { TRANSACTION_EPOCH_MAX } from '../../protocol/transactions/limits.ts'
 import { VirtualTime } from '../sim/virtual-time.ts'
 
 const failure = (code: ErrorCode, outcome: Outcome): TidemarkError => new TidemarkError(code, undefined, { outcome })

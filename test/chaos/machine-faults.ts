@@ -1,5 +1,5 @@
 /** The faults within a machine, for a run with `--cores`. The other faults hit whole machines in such a run. */
-import { machineOf } from '../../controller/machines.ts'
+import { machineOf } from '../../controller/metadata/machines.ts'
 import { MachineProcess } from '../support/machine-process.ts'
 import { pick } from '../support/random.ts'
 import type { Begun, Fault, Scene } from './fault.ts'

@@ -2,7 +2,7 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { connect, type PartitionDescription, type Tidemark } from '../../client/index.ts'
-import { nodeCountFor } from '../../controller/machines.ts'
+import { nodeCountFor } from '../../controller/metadata/machines.ts'
 import { ClusterProcess } from '../support/cluster-process.ts'
 import { freePort, type NodeProcess } from '../support/node-process.ts'
 import type { S3Server } from '../support/s3-server.ts'

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { loadFromFlags } from '../../cli/node/node-options.ts'
 import { decodeLines } from '../../cli/records/text-input.ts'
-import { decodeText } from '../../protocol/text-files.ts'
+import { decodeText } from '../../protocol/text/text-files.ts'
 
 const utf8Mark = Buffer.from([0xef, 0xbb, 0xbf])
 const littleEndian = (text: string) => Buffer.from(text, 'utf16le')

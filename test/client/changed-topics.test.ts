@@ -2,7 +2,7 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { Producer, Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { partitionForKey } from '../../protocol/partitioner.ts'
+import { partitionForKey } from '../../protocol/records/partitioner.ts'
 import { FakeBroker } from './fake-broker.ts'
 import { batchOf, clientOf, codeOf, numbers, patientClientOf, until } from './support.ts'
 

@@ -1,7 +1,7 @@
 /** A model cluster for the placement tests, and the operations that they apply to it. */
 import { expect } from 'vitest'
 import { Balancer } from '../../controller/balancer.ts'
-import { machineNodeIds } from '../../controller/machines.ts'
+import { machineNodeIds } from '../../controller/metadata/machines.ts'
 import { alterNodes } from '../../controller/metadata/alter-nodes.ts'
 import { alterPartitions } from '../../controller/metadata/alter-partitions.ts'
 import { applyBatch } from '../../controller/metadata/apply.ts'
@@ -13,10 +13,10 @@ import { fenceNodes, unfenceNode } from '../../controller/metadata/node-states.t
 import { registerNode } from '../../controller/metadata/nodes.ts'
 import { restoreMetadata } from '../../controller/metadata/restore.ts'
 import { createTopics, growTopics } from '../../controller/metadata/topics.ts'
-import type { NodeSessions } from '../../controller/node-sessions.ts'
-import type { AlterNode } from '../../controller/requests.ts'
+import type { NodeSessions } from '../../controller/liveness/node-sessions.ts'
+import type { AlterNode } from '../../controller/requests/requests.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
+import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { silentLog } from '../../runtime/node.ts'
 import { clusterOf, createContext, idOf, requestOf } from './fixtures.ts'
 

@@ -9,11 +9,11 @@ import type { PartitionMetadata } from '../../controller/metadata/image.ts'
 import { listReassignments } from '../../controller/metadata/reassign.ts'
 import { RAISE_BYTES_PER_SECOND } from '../../controller/metadata/raise-replicas.ts'
 import { imageFromSnapshot, imageToSnapshot } from '../../controller/metadata/snapshot.ts'
-import type { CreateTopic } from '../../controller/requests.ts'
+import type { CreateTopic } from '../../controller/requests/requests.ts'
 import { MemoryStore } from './memory-store.ts'
 import { createRequest, HeldStore, partsOf, requestOf, settle } from './fixtures.ts'
 import { openSingleVoterLog } from './single-voter-log.ts'
-import { WAITING_MAX } from '../../controller/request-queue.ts'
+import { WAITING_MAX } from '../../controller/requests/request-queue.ts'
 
 const SESSION_MS = 6000
 const PARTITION_BYTES = 1000

@@ -10,9 +10,9 @@ import { heartbeat } from '../../controller/metadata/nodes.ts'
 import { raiseInternal } from '../../controller/metadata/raise-internal.ts'
 import { listReassignments } from '../../controller/metadata/reassign.ts'
 import { createTopics } from '../../controller/metadata/topics.ts'
-import type { AlterNode } from '../../controller/requests.ts'
+import type { AlterNode } from '../../controller/requests/requests.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
+import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { clusterOf, commit, createContext, enter } from './fixtures.ts'
 
 function withTopic(image: MetadataImage, partitions: number, replicas: number, name = 'orders'): MetadataImage {

@@ -4,7 +4,7 @@ import { alterPartitions } from '../../controller/metadata/alter-partitions.ts'
 import type { MetadataImage, PartitionMetadata } from '../../controller/metadata/image.ts'
 import { imageFromSnapshot, imageToSnapshot } from '../../controller/metadata/snapshot.ts'
 import { createTopics } from '../../controller/metadata/topics.ts'
-import type { AlterConfig } from '../../controller/requests.ts'
+import type { AlterConfig } from '../../controller/requests/requests.ts'
 import { applyRecords, clusterOf, commit, createContext, idOf } from './fixtures.ts'
 
 const IMAGE: MetadataImage = (() => {

@@ -7,11 +7,11 @@ import { EMPTY_IMAGE, type MetadataImage, type NodeMetadata } from '../../contro
 import { unfenceNode } from '../../controller/metadata/node-states.ts'
 import { assignClusterId, registerNode } from '../../controller/metadata/nodes.ts'
 import type { CreateContext } from '../../controller/metadata/topics.ts'
-import type { NodeIncarnation, RegisterNodeRequest } from '../../controller/requests.ts'
+import type { NodeIncarnation, RegisterNodeRequest } from '../../controller/requests/requests.ts'
 import type { MetadataStore } from './metadata-store.ts'
 import { openSingleVoterLog } from './single-voter-log.ts'
 import type { MetadataRecord, RegisterNodeRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { encodeUuid } from '../../protocol/ids.ts'
+import { encodeUuid } from '../../protocol/naming/ids.ts'
 import { silentLog } from '../../runtime/node.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import type { PartitionMetadata } from '../../controller/metadata/image.ts'
 import { chooseLeader } from '../../controller/metadata/log-comparison.ts'
-import type { LogReport } from '../../controller/requests.ts'
+import type { LogReport } from '../../controller/requests/requests.ts'
 
 const ALL_UP = {
   isAlive: () => true,

@@ -9,8 +9,8 @@ import { fenceNodes, startControlledShutdown, unfenceNode } from '../../controll
 import { targetReplicas } from '../../controller/metadata/lookup.ts'
 import { listReassignments, reassign } from '../../controller/metadata/reassign.ts'
 import { createTopics, growTopics } from '../../controller/metadata/topics.ts'
-import type { AlterNode, ElectLeadersRequest } from '../../controller/requests.ts'
-import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
+import type { AlterNode, ElectLeadersRequest } from '../../controller/requests/requests.ts'
+import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { clusterOf, commit, createContext, enter } from './fixtures.ts'
 
 /**

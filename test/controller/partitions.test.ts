@@ -9,7 +9,7 @@ import { registerNode } from '../../controller/metadata/nodes.ts'
 import { changePartition, nodeStates } from '../../controller/metadata/partition-change.ts'
 import { distrustReplicas } from '../../controller/metadata/distrust-replicas.ts'
 import { createTopics } from '../../controller/metadata/topics.ts'
-import type { AlterPartitionResult } from '../../controller/requests.ts'
+import type { AlterPartitionResult } from '../../controller/requests/requests.ts'
 import { clusterOf, commit, createContext, createRequest, idOf, requestOf } from './fixtures.ts'
 
 /** Three nodes and topic `orders`, one partition on all of them. */

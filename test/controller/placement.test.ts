@@ -1,6 +1,6 @@
 import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
-import { placeReplicas } from '../../controller/placement.ts'
+import { placeReplicas } from '../../controller/metadata/placement.ts'
 
 function nodesOf(racks: readonly string[]) {
   return racks.map((rack, index) => ({ nodeId: index + 1, rack }))

@@ -2,7 +2,7 @@
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { Controller } from '../../controller/controller.ts'
 import { MemoryRaftStore } from '../../controller/quorum/memory-raft-store.ts'
-import { fetchMetadata } from '../../controller/metadata-feed.ts'
+import { fetchMetadata } from '../../controller/feed/metadata-feed.ts'
 import { snapshotFromBytes } from '../../controller/quorum/quorum-codec.ts'
 import { makeMessage, type Message } from '../../controller/raft/messages.ts'
 import type { RaftChange } from '../../controller/quorum/raft-store.ts'

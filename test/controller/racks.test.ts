@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { reassign } from '../../controller/metadata/reassign.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
+import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { fc } from '../support/properties.ts'
 import { Cluster, OPERATIONS } from './balanced-cluster.ts'
 

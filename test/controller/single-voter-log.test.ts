@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import type { LogFollower } from '../../controller/metadata-log.ts'
+import type { LogFollower } from '../../controller/feed/metadata-log.ts'
 import { MemoryStore } from './memory-store.ts'
 import { BATCH_BYTES_MAX, openSingleVoterLog, PROPOSALS_MAX } from './single-voter-log.ts'
 import type { MetadataBatch } from '../../protocol/gen/tidemark/v1/metadata.ts'

@@ -5,7 +5,7 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { MetadataBatch } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import type { Leadership, LogFollower, MetadataLog, Unfollow } from '../../controller/metadata-log.ts'
+import type { Leadership, LogFollower, MetadataLog, Unfollow } from '../../controller/feed/metadata-log.ts'
 import type { MetadataStore } from './metadata-store.ts'
 
 /** Maximum size of a batch. The largest real batch, a topic with 10,000 partitions, is under 2 MiB. */

@@ -8,7 +8,7 @@ import { fenceNodes } from '../../controller/metadata/node-states.ts'
 import { listReassignments, reassign } from '../../controller/metadata/reassign.ts'
 import { imageFromSnapshot, imageToSnapshot } from '../../controller/metadata/snapshot.ts'
 import { createTopics } from '../../controller/metadata/topics.ts'
-import type { AlterNode } from '../../controller/requests.ts'
+import type { AlterNode } from '../../controller/requests/requests.ts'
 import { MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { clusterOf, commit, createContext, enter } from './fixtures.ts'
 

@@ -10,10 +10,10 @@ import { replicationThrottleOf } from '../../controller/metadata/node-configs.ts
 import { fenceNodes } from '../../controller/metadata/node-states.ts'
 import { imageFromSnapshot, imageToSnapshot } from '../../controller/metadata/snapshot.ts'
 import { createTopics } from '../../controller/metadata/topics.ts'
-import type { AlterConfig, CreateTopic } from '../../controller/requests.ts'
+import type { AlterConfig, CreateTopic } from '../../controller/requests/requests.ts'
 import { MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
-import { AUDIT_TOPIC, CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
+import { AUDIT_TOPIC, CONSUMER_OFFSETS_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { applyRecords, clusterOf, commit, createContext, enter } from './fixtures.ts'
 
 type Texts = Record<string, string>

@@ -5,7 +5,7 @@ import { fenceNodes } from '../../controller/metadata/node-states.ts'
 import { REMOVED_MAX } from '../../controller/metadata/removed-topics.ts'
 import { imageFromSnapshot, imageToSnapshot } from '../../controller/metadata/snapshot.ts'
 import { CLUSTER_PARTITIONS_MAX, createTopics, deleteTopics, growTopics, PARTITIONS_MAX } from '../../controller/metadata/topics.ts'
-import type { CreateTopic } from '../../controller/requests.ts'
+import type { CreateTopic } from '../../controller/requests/requests.ts'
 import { applyRecords, clusterOf, commit, createContext, createRequest, idOf, nodeOf } from './fixtures.ts'
 
 function create(

@@ -4,7 +4,7 @@ import { applyBatch } from '../../controller/metadata/apply.ts'
 import { EMPTY_IMAGE, type MetadataImage } from '../../controller/metadata/image.ts'
 import { alterPush, type StoredSubscription } from '../../controller/metadata/webhooks.ts'
 import { imageFromSnapshot, imageToSnapshot } from '../../controller/metadata/snapshot.ts'
-import type { AlterPushRequest } from '../../controller/requests.ts'
+import type { AlterPushRequest } from '../../controller/requests/requests.ts'
 
 const BILLING: StoredSubscription = {
   name: 'billing',

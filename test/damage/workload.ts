@@ -2,7 +2,7 @@
 import { globSync } from 'node:fs'
 import type { Tidemark } from '../../client/index.ts'
 import { ENTRIES_PER_FILE } from '../../log/transactions/aborted-index.ts'
-import { SCHEDULED_TOPIC } from '../../protocol/internal-topics.ts'
+import { SCHEDULED_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { sleep } from '../../protocol/retry.ts'
 import type { Timers } from '../../runtime/runtime.ts'
 import { COMPACTED, TIERED } from '../sim/archive-workload.ts'

@@ -6,7 +6,7 @@ import { EventEmitter } from 'node:events'
 import * as grpc from '@grpc/grpc-js'
 import { encodeErrorDetail, ERROR_TRAILER } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { VERSION_TRAILER } from '../../protocol/forwarding.ts'
+import { VERSION_TRAILER } from '../../protocol/grpc/forwarding.ts'
 import {
   AllocateProducerIdsResponse,
   AlterPartitionsResponse,

@@ -1,5 +1,5 @@
 /** Group members built on raw gRPC calls, to expose the protocol details that a client library hides. */
-import { PeerChannels } from '../../controller/peer-channels.ts'
+import { PeerChannels } from '../../controller/peers/peer-channels.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import {
   type AssignedPartitions,

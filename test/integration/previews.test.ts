@@ -1,6 +1,6 @@
 /** The server's previews of destructive changes, and their confirmation after the state has changed. */
 import { describe, expect, it } from 'vitest'
-import { AUDIT_TOPIC } from '../../protocol/internal-topics.ts'
+import { AUDIT_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { contentOf } from './archive/archive-support.ts'
 import { type Deployment, shareCluster, TOPOLOGIES } from './topologies.ts'
 

@@ -4,7 +4,7 @@ import type { DataDir } from '../../log/directory/data-dir.ts'
 import type { JournalLimits } from '../../log/journal/journal.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { DUPLICATE_WINDOW } from '../../protocol/ids.ts'
+import { DUPLICATE_WINDOW } from '../../protocol/naming/ids.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import {
   batchOf,

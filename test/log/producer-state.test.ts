@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { crc32c } from '../../protocol/records/crc32c.ts'
-import { DUPLICATE_WINDOW } from '../../protocol/ids.ts'
+import { DUPLICATE_WINDOW } from '../../protocol/naming/ids.ts'
 import { PRODUCER_EXPIRY_MS, PRODUCERS_MAX, ProducerState } from '../../log/producer-state.ts'
 
 const INT31_MAX = 0x7fffffff

@@ -1,7 +1,7 @@
 /** The use of the disk reserve (`limits.disk_min_free`). */
 import { expect, it } from 'vitest'
 import type { PartitionLog } from '../../log/partition-log.ts'
-import { QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
+import { QUEUE_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 import { compact, compactedConfig } from './compaction-support.ts'
 import { configOf, createWorld, NOW, openDir, openOrders, TOPIC_ID, turns } from './support.ts'

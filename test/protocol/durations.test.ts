@@ -7,8 +7,8 @@ import { alterConfigs } from '../../controller/metadata/configs.ts'
 import { versionWithLevel } from '../../controller/metadata/feature-levels.ts'
 import { createTopics } from '../../controller/metadata/topics.ts'
 import { parseTopicConfig } from '../../protocol/settings/topic-config.ts'
-import { parseTime } from '../../protocol/times.ts'
-import { parseDuration, parseSize } from '../../protocol/units.ts'
+import { parseTime } from '../../protocol/text/times.ts'
+import { parseDuration, parseSize } from '../../protocol/text/units.ts'
 import { clusterOf, commit, createContext, enter } from '../controller/fixtures.ts'
 
 const ALTERNATIVES = /ambiguous: write 6m for minutes or 180d for months/

@@ -1,7 +1,7 @@
 /** Large JSON values are validated, searched and written without being parsed. The results must equal those for small values. */
 import { expect, it } from 'vitest'
 import { hasJsonSyntax, isJson } from '../../protocol/json/json-check.ts'
-import { Filter } from '../../protocol/filter.ts'
+import { Filter } from '../../protocol/records/filter.ts'
 import { recordText } from '../../broker/transport/http/record-text.ts'
 import { recordJson } from '../../protocol/json/record-json.ts'
 

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { type ErrorCode, ERRORS, TidemarkError } from '../../protocol/errors.ts'
 import { decodeErrorDetail, encodeErrorDetail, errorOfStatus, fromErrorDetail, toErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { KEPT_SETTINGS } from '../../protocol/settings/kept-settings.ts'
-import { topicCollisionKey, validateTopicName } from '../../protocol/names.ts'
+import { topicCollisionKey, validateTopicName } from '../../protocol/naming/names.ts'
 import {
   checkTopicConfig,
   DEFAULT_TOPIC_CONFIG,
@@ -13,7 +13,7 @@ import {
   parseTopicConfig,
   TOPIC_SETTINGS,
 } from '../../protocol/settings/topic-config.ts'
-import { formatDuration, formatSize, parseDuration, parseSize } from '../../protocol/units.ts'
+import { formatDuration, formatSize, parseDuration, parseSize } from '../../protocol/text/units.ts'
 import { VERSION } from '../../protocol/version.ts'
 
 describe('durations and sizes', () => {

@@ -5,7 +5,7 @@
 import type { Heartbeat } from '../../broker/groups/member-changes.ts'
 import type { Commit } from '../../broker/groups/offsets.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../../broker/groups/partition-keys.ts'
-import { type PeerAddress, PeerChannels } from '../../controller/peer-channels.ts'
+import { type PeerAddress, PeerChannels } from '../../controller/peers/peer-channels.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import {

@@ -7,7 +7,7 @@ import type { NodeNetwork } from '../../broker/transport/node-network.ts'
 import { type RunningNode, startNode } from '../../broker/node/server.ts'
 import { addNodeServices, addServices } from '../../broker/transport/grpc/services.ts'
 // Preload lazily imported modules, because loading one from the real disk during a run takes real time.
-import '../../controller/peer-channels.ts'
+import '../../controller/peers/peer-channels.ts'
 import '../../broker/groups/coordinator.ts'
 import '../../broker/transport/grpc/services/groups-service.ts'
 import '../../broker/queues/queues.ts'

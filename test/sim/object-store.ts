@@ -7,7 +7,7 @@
  */
 import type { ByteRange, ObjectInfo, ObjectStore } from '../../broker/archive/store/object-store.ts'
 import { checkFolder, checkKey, checkRange, checkSize, copyThroughMemory, truncatedObject } from '../../broker/archive/store/store-rules.ts'
-import { totalBytes } from '../../protocol/buffers.ts'
+import { totalBytes } from '../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { untilAborted } from '../../protocol/retry.ts'
 import type { Clock, Timers } from '../../runtime/runtime.ts'

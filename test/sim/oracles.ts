@@ -10,7 +10,7 @@
  */
 import { hash } from 'node:crypto'
 import type { Partition } from '../../broker/partitions/partition.ts'
-import { machinesAmong, machinesIn } from '../../controller/machines.ts'
+import { machinesAmong, machinesIn } from '../../controller/metadata/machines.ts'
 import type { MetadataImage, PartitionMetadata } from '../../controller/metadata/image.ts'
 import { minInsyncOf, targetReplicas } from '../../controller/metadata/lookup.ts'
 import { MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'

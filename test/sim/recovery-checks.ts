@@ -3,7 +3,7 @@
  * acknowledged record is lost.
  */
 import type { Partition } from '../../broker/partitions/partition.ts'
-import { DOUBLINGS_MAX, SLOW_DISK_PROBATION_MS } from '../../controller/demotions.ts'
+import { DOUBLINGS_MAX, SLOW_DISK_PROBATION_MS } from '../../controller/liveness/demotions.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { readLastOffset } from '../../protocol/records/batch-header.ts'
 import { splitBatches } from '../../protocol/records/batch-reader.ts'

@@ -5,7 +5,7 @@
 import type { Transaction } from '../../client/transactions/types.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { sleep } from '../../protocol/retry.ts'
-import { TRANSACTION_SILENCE_MS } from '../../protocol/transactions.ts'
+import { TRANSACTION_SILENCE_MS } from '../../protocol/transactions/limits.ts'
 import { between, type Chance, pick } from '../support/random.ts'
 import type { SimClient, SimCluster } from './cluster.ts'
 import type { Transfer, Transfers } from './transaction-transfers.ts'

@@ -1,6 +1,6 @@
 /** A cluster of node processes, three by default, for scripts and tests that stop, pause and kill them. */
 import { join } from 'node:path'
-import { nodeCountFor } from '../../controller/machines.ts'
+import { nodeCountFor } from '../../controller/metadata/machines.ts'
 import { MachineProcess } from './machine-process.ts'
 import { NodeProcess } from './node-process.ts'
 import { reservePorts } from './ports.ts'

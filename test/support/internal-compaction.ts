@@ -1,5 +1,5 @@
 /** Makes internal topics eligible for compaction within a second. Their settings are fixed, so it would take 16 MiB of records otherwise. */
-import { INTERNAL_TOPICS } from '../../protocol/internal-topics.ts'
+import { INTERNAL_TOPICS } from '../../protocol/naming/internal-topics.ts'
 
 const SETTINGS = { 'segment.ms': '1s', 'min.cleanable.dirty.ratio': '0' }
 

@@ -1,7 +1,7 @@
 /** Installs and starts the test program of a Java client. */
 import { cpSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { type Installable, run } from '../kafka-clients/install.ts'
+import { type Installable, run } from '../interop/kafka-clients/install.ts'
 
 export interface MavenClient extends Installable {
   /** Returns the command that starts the program installed in `directory`, trusting the CA. */

@@ -8,7 +8,7 @@
  * Callers must not pass secrets. Refer to a password or a token by name only.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
+import { AUDIT_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
 import type { SharedTime } from '../../../runtime/shared-time.ts'
 import type { FailingTasks } from '../../limits/failing-tasks.ts'

@@ -2,11 +2,11 @@
  * Derives audit events from controller requests. All changes to topics, settings, users, ACLs and nodes go through the active controller.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { ActiveController, SendOptions } from '../../../controller/active-controller.ts'
+import type { ActiveController, SendOptions } from '../../../controller/requests/active-controller.ts'
 import type { AccessRecord, Acl } from '../../../controller/metadata/access.ts'
 import { isRevocation, revokedUser } from '../../../controller/metadata/revoked-sessions.ts'
 import type { StoredSubscription } from '../../../controller/metadata/webhooks.ts'
-import type { AlterPushRequest, AlterRouteRequest, ControllerCall, RequestOf, ResponseOf } from '../../../controller/requests.ts'
+import type { AlterPushRequest, AlterRouteRequest, ControllerCall, RequestOf, ResponseOf } from '../../../controller/requests/requests.ts'
 import { clusterSetting } from '../../../protocol/settings/cluster-config.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import type { ReplicaChoice } from '../../../protocol/gen/tidemark/v1/cluster.ts'

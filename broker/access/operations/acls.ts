@@ -1,5 +1,5 @@
 /** The operations that list, create, delete and evaluate ACLs. */
-import { enableFeature } from '../../../controller/enable-feature.ts'
+import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import { type Acl, accessKey, usersWithCredentials } from '../../../controller/metadata/access.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import { checkCount, invalidRequest } from '../../limits/request-checks.ts'

@@ -1,5 +1,5 @@
 /** The operations on users, passwords and tokens. The cluster stores only digests, which are not sufficient to authenticate. */
-import { enableFeature } from '../../../controller/enable-feature.ts'
+import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import {
   type AccessEntry,
   type AccessRecord,

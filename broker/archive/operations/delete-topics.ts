@@ -5,7 +5,7 @@
 import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { MetadataImage, TopicMetadata } from '../../../controller/metadata/image.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
-import type { DeleteTopicsRequest, TopicResults } from '../../../controller/requests.ts'
+import type { DeleteTopicsRequest, TopicResults } from '../../../controller/requests/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { cancelled, untilAborted, withRetries } from '../../../protocol/retry.ts'
 import { linkAbort } from '../../../runtime/abort.ts'

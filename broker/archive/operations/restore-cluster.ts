@@ -7,17 +7,23 @@
  * 3. the internal topics, adjusted to where the other topics end;
  * 4. users, ACLs, group settings, webhooks, routes, mirrors and exchanges.
  */
-import { enableFeature } from '../../../controller/enable-feature.ts'
-import { machineCount } from '../../../controller/machines.ts'
+import { enableFeature } from '../../../controller/requests/enable-feature.ts'
+import { machineCount } from '../../../controller/metadata/machines.ts'
 import { allNodesSupport, type Feature, levelOf } from '../../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { topicById, undrainedBrokers } from '../../../controller/metadata/lookup.ts'
 import { idAfterLoss } from '../../../controller/metadata/schema-ids.ts'
 import { imageToSnapshot } from '../../../controller/metadata/snapshot.ts'
 import { REPLICAS_USUAL } from '../../../controller/metadata/topic-defaults.ts'
-import type { RequestOf } from '../../../controller/requests.ts'
+import type { RequestOf } from '../../../controller/requests/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { AUDIT_TOPIC, isInternalTopic, SCHEDULED_TOPIC, SCHEMAS_TOPIC, TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import {
+  AUDIT_TOPIC,
+  isInternalTopic,
+  SCHEDULED_TOPIC,
+  SCHEMAS_TOPIC,
+  TRANSACTION_STATE_TOPIC,
+} from '../../../protocol/naming/internal-topics.ts'
 import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import { matchesAsText } from '../../access/acl-hosts.ts'

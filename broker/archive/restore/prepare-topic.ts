@@ -2,7 +2,7 @@
  * Prepares the restore of a topic. Each partition gets a first manifest in its own folder that lists the source's pages and objects. No
  * records are copied yet, so the time does not depend on the topic's size.
  */
-import { enableFeature } from '../../../controller/enable-feature.ts'
+import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import { type ArchiveState, EMPTY_ARCHIVE } from '../../../controller/metadata/archives.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { isMirrored } from '../../../controller/metadata/mirror-state.ts'
@@ -10,7 +10,7 @@ import type { BatchesWithAborted } from '../../../log/transactions/committed-rea
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Extent, Manifest } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
 import type { RestoredPartition, RestoredTopic } from '../../../protocol/gen/tidemark/v1/controller.ts'
-import { countOffsets, skipGap } from '../../../protocol/offset-gaps.ts'
+import { countOffsets, skipGap } from '../../../protocol/records/offset-gaps.ts'
 import { isCompacted, parseTopicConfig } from '../../../protocol/settings/topic-config.ts'
 import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import { type ArchivedTopic, type Catalog, type NewestManifest, newestEpoch } from '../catalog.ts'

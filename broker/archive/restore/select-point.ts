@@ -1,7 +1,7 @@
 /** Selects the restore point for the restore of a cluster, or of a compacted topic as it was at an earlier time. */
 import { readLastOffset, readRecordCount } from '../../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { countOffsets } from '../../../protocol/offset-gaps.ts'
+import { countOffsets } from '../../../protocol/records/offset-gaps.ts'
 import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import type { ArchivedTopic, Catalog } from '../catalog.ts'
 import { listDiverged } from '../diverged.ts'

@@ -1,6 +1,6 @@
 /** Adds a gap to the end of a restored partition, so that new records do not get the offsets of lost ones. */
 import type { Manifest } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
-import type { Gaps } from '../../../protocol/offset-gaps.ts'
+import type { Gaps } from '../../../protocol/records/offset-gaps.ts'
 import { emptyBatch } from '../../partitions/gap-batches.ts'
 import type { WriteObject } from '../cut.ts'
 import { emptyManifest } from '../manifest.ts'

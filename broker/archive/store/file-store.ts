@@ -4,7 +4,7 @@
  * Deleting an object leaves its parent directories in place, because another process may be about to write to them.
  */
 import { dirname } from 'node:path'
-import { totalBytes } from '../../../protocol/buffers.ts'
+import { totalBytes } from '../../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Files, type Runtime, systemCodeOf } from '../../../runtime/runtime.ts'
 import type { FileLocation } from '../../config/archive-url.ts'

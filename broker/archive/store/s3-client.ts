@@ -1,6 +1,6 @@
 /** Sends commands through the AWS SDK, and retries transient failures. */
 import type { S3Client as Sdk } from '@aws-sdk/client-s3'
-import { totalBytes } from '../../../protocol/buffers.ts'
+import { totalBytes } from '../../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { backoffMs, sleep } from '../../../protocol/retry.ts'
 import { type AbortObserver, observeAbort, unobserveAbort } from '../../../runtime/abort.ts'

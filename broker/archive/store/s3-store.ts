@@ -10,7 +10,7 @@ import {
   type StorageClass,
 } from '@aws-sdk/client-s3'
 import { extendedEncodeURIComponent } from '@smithy/core/protocols'
-import { totalBytes } from '../../../protocol/buffers.ts'
+import { totalBytes } from '../../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
 import { parseArchiveEndpoint, type S3Location } from '../../config/archive-url.ts'

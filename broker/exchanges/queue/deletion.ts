@@ -4,7 +4,7 @@
  */
 import { allBrokers } from '../../../controller/metadata/lookup.ts'
 import { consumersOf, findQueue, isRunning } from '../../../controller/metadata/topology-lookup.ts'
-import type { DeleteTopicsRequest, TopicResults } from '../../../controller/requests.ts'
+import type { DeleteTopicsRequest, TopicResults } from '../../../controller/requests/requests.ts'
 import type { StoredQueue } from '../../../protocol/gen/tidemark/v1/topology.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import { isError } from '../../../runtime/identity.ts'

@@ -5,7 +5,7 @@
  * aborted, compacted or filtered records. The counter then reads each of those offsets once, and remembers which ones are messages.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { countOffsets } from '../../../protocol/offset-gaps.ts'
+import { countOffsets } from '../../../protocol/records/offset-gaps.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import { nextTurn } from '../../../runtime/turns.ts'
 import { NODE_ACCESS } from '../../access/access.ts'

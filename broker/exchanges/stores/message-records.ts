@@ -1,6 +1,6 @@
 /** Converts between messages and records. The body is the record's value, and one header has all other bytes of the message. Pure. */
 import { isUtf8 } from 'node:buffer'
-import { DELAY_MAX_MS } from '../../../protocol/delays.ts'
+import { DELAY_MAX_MS } from '../../../protocol/records/delays.ts'
 import type { HeaderEntry } from '../../../protocol/records/batch-builder.ts'
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import type { NewRecord } from '../../records/topic-writer.ts'

@@ -1,6 +1,6 @@
 /** The operations of Kafka's classic group protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { validateGroupId } from '../../../protocol/names.ts'
+import { validateGroupId } from '../../../protocol/naming/names.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { PendingResponse } from '../classic-group.ts'
 import type { ClassicCaller, JoinResponse, SyncResponse } from '../classic-membership.ts'

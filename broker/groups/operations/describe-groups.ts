@@ -1,6 +1,6 @@
 /** DescribeGroups: the members, assignments, committed offsets and lag of groups. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { validateGroupId } from '../../../protocol/names.ts'
+import { validateGroupId } from '../../../protocol/naming/names.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { type TopicFilter, visibleTo } from '../../access/topic-visibility.ts'
 import { checkCount } from '../../limits/request-checks.ts'

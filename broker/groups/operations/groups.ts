@@ -1,8 +1,8 @@
 /** Group operations other than heartbeats: finding coordinators, committing and fetching offsets, listing, and deletion. */
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/internal-topics.ts'
-import { validateGroupId } from '../../../protocol/names.ts'
+import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/naming/internal-topics.ts'
+import { validateGroupId } from '../../../protocol/naming/names.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import type { Access, AclOperation } from '../../access/access.ts'
 import { audited } from '../../access/audit/audited.ts'

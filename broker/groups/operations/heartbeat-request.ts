@@ -1,6 +1,6 @@
 /** Validates a heartbeat request and fills in the node's defaults. The field parsers are shared with Kafka's heartbeats. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { TOPIC_NAME_MAX_LENGTH } from '../../../protocol/names.ts'
+import { TOPIC_NAME_MAX_LENGTH } from '../../../protocol/naming/names.ts'
 import type { GroupSettings } from '../../config/node-config.ts'
 import { checkLength } from '../../limits/request-checks.ts'
 import { ASSIGNOR_NAMES, type AssignorName } from '../assignor.ts'

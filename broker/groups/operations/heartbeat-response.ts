@@ -1,5 +1,5 @@
 /** Builds the response to a heartbeat from the group's current state. */
-import type { MetadataView } from '../../../controller/metadata-view.ts'
+import type { MetadataView } from '../../../controller/feed/metadata-view.ts'
 import type { GroupSettings, NodeConfig } from '../../config/node-config.ts'
 import { filterMismatchTopics } from '../active-filters.ts'
 import { type AssignedPartitions, assignmentOf } from '../assigned-partitions.ts'

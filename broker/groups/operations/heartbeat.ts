@@ -1,5 +1,5 @@
 /** The heartbeat operation: authorizes the member, applies the heartbeat to its group, and long-polls for a change if there is none. */
-import { validateGroupId } from '../../../protocol/names.ts'
+import { validateGroupId } from '../../../protocol/naming/names.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import { hostOf } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'

@@ -3,7 +3,7 @@
  * native members.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { validateGroupId } from '../../../protocol/names.ts'
+import { validateGroupId } from '../../../protocol/naming/names.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkLength } from '../../limits/request-checks.ts'
 import type { AssignedPartitions } from '../assigned-partitions.ts'

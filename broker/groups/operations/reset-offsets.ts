@@ -3,8 +3,8 @@
  * written in one step against the current group state, so each result's previous offset is the one that was replaced.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { validateGroupId } from '../../../protocol/names.ts'
-import { skipGap, stepBack, stepForward } from '../../../protocol/offset-gaps.ts'
+import { validateGroupId } from '../../../protocol/naming/names.ts'
+import { skipGap, stepBack, stepForward } from '../../../protocol/records/offset-gaps.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkCount } from '../../limits/request-checks.ts'
 import type { LogPosition } from '../../records/log-position.ts'

@@ -1,6 +1,6 @@
 /** Stages a group's offsets in a transaction. They stay pending until the transaction ends. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions.ts'
+import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions/limits.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { ProducerEpoch } from '../../transactions/markers.ts'

@@ -1,8 +1,8 @@
 /** Keeps a single node from growing into a cluster while its settings would make it bootstrap a second one after losing its disk. */
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
-import type { RegisterNodeRequest } from '../../../controller/requests.ts'
+import type { RegisterNodeRequest } from '../../../controller/requests/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { formatAddress } from '../../../protocol/addresses.ts'
+import { formatAddress } from '../../../protocol/naming/addresses.ts'
 import type { NodeConfig } from '../../config/node-config.ts'
 import { isLoopback } from '../../config/setting-values.ts'
 

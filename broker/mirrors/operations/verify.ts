@@ -1,7 +1,7 @@
 /** Compares the batches and transaction outcomes of a copy with its source, one page per call. */
 import { isCopying, topicsOfMirror } from '../../../controller/metadata/mirror-state.ts'
 import { abortedLookup, readWithAborted } from '../../../log/transactions/committed-reads.ts'
-import { totalBytes } from '../../../protocol/buffers.ts'
+import { totalBytes } from '../../../protocol/bytes/buffers.ts'
 import { readLastOffset } from '../../../protocol/records/batch-header.ts'
 import { splitBatches } from '../../../protocol/records/batch-reader.ts'
 import { sleep } from '../../../protocol/retry.ts'

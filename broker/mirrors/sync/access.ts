@@ -1,5 +1,5 @@
 /** Copies ACLs and quotas, including their removal. Entries that the mirror has not created are never changed. */
-import { enableFeature } from '../../../controller/enable-feature.ts'
+import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import { type AccessEntry, type Acl, accessKey, isSameEntry } from '../../../controller/metadata/access.ts'
 import { chunksOf } from '../../../runtime/turns.ts'
 import { matchesAsText } from '../../access/acl-hosts.ts'

@@ -2,7 +2,7 @@
 import { checkpointOf, isCopying, type MirrorTopic, topicsOfMirror } from '../../../controller/metadata/mirror-state.ts'
 import { resourceOfGroup } from '../../../controller/metadata/named-resources.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { groupIdProblem } from '../../../protocol/names.ts'
+import { groupIdProblem } from '../../../protocol/naming/names.ts'
 import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import type { LiveGroup } from '../../groups/live-group.ts'
 import { commitOffsets, resetOffsets } from '../../groups/offsets.ts'

@@ -1,7 +1,7 @@
 /** Computes the node's readiness, health problems and warnings. */
 import { demotionReasonOf } from '../../../controller/metadata/degradation.ts'
 import type { NodeMetadata } from '../../../controller/metadata/image.ts'
-import { formatTimeSpan, isoOf } from '../../../protocol/times.ts'
+import { formatTimeSpan, isoOf } from '../../../protocol/text/times.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { underReplicated } from '../../partitions/monitoring.ts'
 import type { PartitionServices } from '../../partitions/services.ts'

@@ -1,5 +1,5 @@
 /** The health of a machine's additional nodes, which its first node reports from the cluster metadata. */
-import { machineNodeIds } from '../../../controller/machines.ts'
+import { machineNodeIds } from '../../../controller/metadata/machines.ts'
 import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { hasRoom, isAvailable } from '../../../controller/metadata/lookup.ts'

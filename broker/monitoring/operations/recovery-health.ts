@@ -1,5 +1,5 @@
 /** The health problems and warnings that follow disk damage, or a restart of all in-sync replicas. */
-import { formatTimeSpan } from '../../../protocol/times.ts'
+import { formatTimeSpan } from '../../../protocol/text/times.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import type { NodeStatus } from '../node-status.ts'
 

@@ -7,7 +7,7 @@
  *
  * A fetch reads only the pending partitions of its session (`../replication/leader-session.ts`).
  */
-import { totalBytes } from '../../../protocol/buffers.ts'
+import { totalBytes } from '../../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Timer } from '../../../runtime/runtime.ts'
 import type { RequestContext } from '../../access/request-context.ts'

@@ -10,10 +10,10 @@
  * ```
  * A leader sends the same request for a follower that lacks committed records although the controller assumes that it has them all.
  */
-import type { ActiveController } from '../../../controller/active-controller.ts'
+import type { ActiveController } from '../../../controller/requests/active-controller.ts'
 import type { PartitionMetadata } from '../../../controller/metadata/image.ts'
-import type { MetadataView } from '../../../controller/metadata-view.ts'
-import type { DistrustedReplica, DistrustReplicasResponse, NodeIncarnation } from '../../../controller/requests.ts'
+import type { MetadataView } from '../../../controller/feed/metadata-view.ts'
+import type { DistrustedReplica, DistrustReplicasResponse, NodeIncarnation } from '../../../controller/requests/requests.ts'
 import type { DataDir, LogOptions } from '../../../log/directory/data-dir.ts'
 import type { PartitionLog } from '../../../log/partition-log.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'

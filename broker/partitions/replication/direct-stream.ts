@@ -5,7 +5,7 @@
  * settings, for which the gRPC connection has the fallbacks and the diagnostics.
  */
 import { freeAfterEviction } from '../../../log/batch-memory.ts'
-import { formatAddress } from '../../../protocol/addresses.ts'
+import { formatAddress } from '../../../protocol/naming/addresses.ts'
 import { DirectStream } from '../../../protocol/grpc/direct-client.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/replica.ts'

@@ -5,8 +5,8 @@
  * watermark waits for the members of both the current and the proposed ISR (the "maximal ISR"). After a stale-epoch error it keeps doing so
  * until the next metadata update, because an earlier attempt whose response was lost may have succeeded.
  */
-import type { ActiveController } from '../../../controller/active-controller.ts'
-import type { AlterPartitionResult, NodeIncarnation } from '../../../controller/requests.ts'
+import type { ActiveController } from '../../../controller/requests/active-controller.ts'
+import type { AlterPartitionResult, NodeIncarnation } from '../../../controller/requests/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
 import type { Partition } from '../partition.ts'

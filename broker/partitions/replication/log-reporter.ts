@@ -4,8 +4,8 @@
  */
 import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { PartitionMetadata } from '../../../controller/metadata/image.ts'
-import type { MetadataView } from '../../../controller/metadata-view.ts'
-import type { LogReport } from '../../../controller/requests.ts'
+import type { MetadataView } from '../../../controller/feed/metadata-view.ts'
+import type { LogReport } from '../../../controller/requests/requests.ts'
 import type { ReplicaInventory } from '../../../log/directory/replica-inventory.ts'
 import type { Log } from '../../../runtime/runtime.ts'
 import { durableOffset, type Partition } from '../partition.ts'

@@ -1,7 +1,7 @@
 /** Wires up replication on one node: the replica fetchers, ISR changes, throttles and the recovery of corrupt replicas. */
-import type { ActiveController } from '../../../controller/active-controller.ts'
-import { machinesIn } from '../../../controller/machines.ts'
-import type { MetadataView } from '../../../controller/metadata-view.ts'
+import type { ActiveController } from '../../../controller/requests/active-controller.ts'
+import { machinesIn } from '../../../controller/metadata/machines.ts'
+import type { MetadataView } from '../../../controller/feed/metadata-view.ts'
 import type { PartitionLog } from '../../../log/partition-log.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'

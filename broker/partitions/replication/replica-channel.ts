@@ -1,6 +1,6 @@
 /** Opens replica fetch streams to other nodes: direct streams where possible, and gRPC streams otherwise. */
 import type * as grpc from '@grpc/grpc-js'
-import type { PeerAddress, PeerChannels } from '../../../controller/peer-channels.ts'
+import type { PeerAddress, PeerChannels } from '../../../controller/peers/peer-channels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/replica.ts'
 import { type ReplicaFetchResponseMessage, replicaService } from '../../../protocol/grpc/replica-codec.ts'

@@ -11,10 +11,10 @@
  * starts to wait for the replica. The follower cannot make that decision itself, because only the leader knows when the wait starts.
  */
 
-import { AdaptiveFetchSize } from '../../../protocol/adaptive-fetch-size.ts'
+import { AdaptiveFetchSize } from '../../../protocol/grpc/adaptive-fetch-size.ts'
 import { readBaseOffset } from '../../../protocol/records/batch-header.ts'
 import { splitBatches } from '../../../protocol/records/batch-reader.ts'
-import { totalBytes } from '../../../protocol/buffers.ts'
+import { totalBytes } from '../../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/replica.ts'
 import type { ReplicaFetchResponseMessage, ReplicaFetchResultMessage } from '../../../protocol/grpc/replica-codec.ts'

@@ -7,7 +7,7 @@
  */
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { type ThrottleDirection, throttleRateOf } from '../../../controller/metadata/throttles.ts'
-import type { TopicPartition } from '../../../protocol/ids.ts'
+import type { TopicPartition } from '../../../protocol/naming/ids.ts'
 import type { Clock } from '../../../runtime/runtime.ts'
 import { type Allowance, RateLimiter } from './rate-limiter.ts'
 

@@ -2,7 +2,7 @@
  * Calls the coordinator of a queue partition on the node's own behalf. The state that the partitions of a queue share is stored under the
  * pseudo-partitions `SHARED_PARTITION` and `OPTIONS_PARTITION`, and is reached in the same way.
  */
-import type { TopicPartition } from '../../../protocol/ids.ts'
+import type { TopicPartition } from '../../../protocol/naming/ids.ts'
 import { type RetriedCall, type Router, THIS_NODE } from '../../records/router.ts'
 import type { QueueId } from '../state/queue-state.ts'
 

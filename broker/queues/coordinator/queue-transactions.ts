@@ -2,7 +2,7 @@
  * The queue coordinator's part in transactions: applies markers, and asks the transaction coordinator about acknowledgements that stay
  * pending. The inquiries end those for which no marker will come, because the client has died or its request arrived after the marker.
  */
-import type { MetadataView } from '../../../controller/metadata-view.ts'
+import type { MetadataView } from '../../../controller/feed/metadata-view.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
 import type { Shard } from '../../coordinator/shard.ts'

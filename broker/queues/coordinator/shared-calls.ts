@@ -1,9 +1,9 @@
 /** The calls to and from the coordinator of the state that the partitions of a queue share (`../limits/shared-state.ts`). */
-import { enableFeature } from '../../../controller/enable-feature.ts'
+import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import { levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
-import type { TopicPartition } from '../../../protocol/ids.ts'
+import type { TopicPartition } from '../../../protocol/naming/ids.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { THIS_NODE } from '../../records/router.ts'

@@ -11,7 +11,7 @@
 import { KeyOffsets } from '../../../log/compaction/key-offsets.ts'
 import { redrivenFor } from '../../../protocol/jobs/dead-letters.ts'
 import { readLastOffset } from '../../../protocol/records/batch-header.ts'
-import { countOffsets, stepBack } from '../../../protocol/offset-gaps.ts'
+import { countOffsets, stepBack } from '../../../protocol/records/offset-gaps.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
 import { nextTurn } from '../../../runtime/turns.ts'
 import type { ReadMemory } from '../../limits/read-memory.ts'

@@ -6,7 +6,7 @@
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { FailedJob, FailedJobs, RetryRefusal } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
-import { gapAt } from '../../../protocol/offset-gaps.ts'
+import { gapAt } from '../../../protocol/records/offset-gaps.ts'
 import type { JobRetries } from '../retries/job-retries.ts'
 import { checkIdle, type LetterQueue } from './letter-queue.ts'
 import { type Letter, PAGE_SIZE_MAX } from './page.ts'

@@ -4,7 +4,7 @@
  */
 import { truncatedCompanionSource } from '../../../protocol/jobs/companion-topics.ts'
 import { deadLetterSources } from '../../../protocol/jobs/dead-letters.ts'
-import { countOffsets, type Gaps } from '../../../protocol/offset-gaps.ts'
+import { countOffsets, type Gaps } from '../../../protocol/records/offset-gaps.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { PartitionServices } from '../../partitions/services.ts'

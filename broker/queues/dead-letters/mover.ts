@@ -3,7 +3,7 @@
  * refused stays in its queue, and is retried without delaying the others.
  */
 import { topicById } from '../../../controller/metadata/lookup.ts'
-import type { MetadataView } from '../../../controller/metadata-view.ts'
+import type { MetadataView } from '../../../controller/feed/metadata-view.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { leaseRulesOf } from '../../../protocol/jobs/queue-rules.ts'
 import { isCompacted } from '../../../protocol/settings/topic-config.ts'

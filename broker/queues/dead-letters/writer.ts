@@ -20,7 +20,7 @@ import {
 } from '../../../protocol/jobs/dead-letters.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import type { QueuePendingLetters } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
-import { partitionForKey } from '../../../protocol/partitioner.ts'
+import { partitionForKey } from '../../../protocol/records/partitioner.ts'
 import type { AccessServices } from '../../access/services.ts'
 import type { AppendDeps } from '../../records/append.ts'
 import { withNodeStamp, writeOutcomes } from '../../records/append.ts'

@@ -6,7 +6,7 @@
  * the claim whenever it is made.
  */
 import { hash } from 'node:crypto'
-import { murmur2 } from '../../../protocol/partitioner.ts'
+import { murmur2 } from '../../../protocol/records/partitioner.ts'
 import { ClaimIndex } from './claim-index.ts'
 
 /** See `QueueClaimsValue` for the format. */

@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { orderOfJob, parseJobId, partitionOfId } from '../../../protocol/jobs/job-ids.ts'
 import { sleep } from '../../../protocol/retry.ts'
-import { SharedPolls } from '../../../protocol/shared-polls.ts'
+import { SharedPolls } from '../../../protocol/jobs/shared-polls.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
 import { hasEnded, type JobStatus } from '../status/job-status.ts'
 import type { JobResolver } from '../status/job-resolver.ts'

@@ -2,7 +2,7 @@
  * Unblocks or fails the dependent jobs of a coordinator's queues. The queue state says only that a job is blocked. Its dependencies are
  * read from its record, and a new coordinator checks them all again.
  */
-import { enableFeature } from '../../../controller/enable-feature.ts'
+import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'

@@ -2,7 +2,7 @@
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import { type JobHeaders, parseJobHeaders, tokenOf, validJobHeaders } from '../../../protocol/jobs/job-headers.ts'
 import { type JobRef, parseJobId, queueOfId } from '../../../protocol/jobs/job-ids.ts'
-import { murmur2 } from '../../../protocol/partitioner.ts'
+import { murmur2 } from '../../../protocol/records/partitioner.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import { claimOf } from '../deduplication/claim-table.ts'
 import type { ScannedOptions } from '../state/option-decisions.ts'

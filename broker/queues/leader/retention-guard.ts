@@ -4,7 +4,7 @@
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { PinRecordsRequest } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
-import { gapAt } from '../../../protocol/offset-gaps.ts'
+import { gapAt } from '../../../protocol/records/offset-gaps.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { PartitionRegistry } from '../../partitions/partition-registry.ts'

@@ -2,7 +2,7 @@
  * The stored state of message move tasks, which redrive an SQS dead-letter queue in the background. The tasks of a queue are in the redrive
  * journal of its partition 0, newest first. Only the newest can be active. Pure.
  */
-import { asBuffer } from '../../../protocol/buffers.ts'
+import { asBuffer } from '../../../protocol/bytes/buffers.ts'
 import { type MoveTask, RedriveJournal } from '../../../protocol/gen/tidemark/v1/redrive.ts'
 import { emptyMessage } from '../../../protocol/grpc/empty-message.ts'
 import { sqsGroupOf } from '../../../protocol/jobs/queue-rules.ts'

@@ -1,5 +1,5 @@
 /** Kafka's DeleteGroups, whose request does not distinguish consumer groups from share groups. */
-import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import { QUEUE_STATE_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import type { GroupsDeps } from '../../groups/operations/groups.ts'

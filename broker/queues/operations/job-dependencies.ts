@@ -2,9 +2,9 @@
  * Creates the queue of new jobs and checks their dependencies, and lists those for which a job is waiting. Neither reveals anything about a
  * queue that the caller may not read.
  */
-import { enableFeature } from '../../../controller/enable-feature.ts'
+import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
-import { DELAY_MAX_MS } from '../../../protocol/delays.ts'
+import { DELAY_MAX_MS } from '../../../protocol/records/delays.ts'
 import { DEPENDENCIES_MAX, validJobHeaders } from '../../../protocol/jobs/job-headers.ts'
 import { isDelayedToken, parseJobId, partitionOfId, queueOfId, timeOfToken } from '../../../protocol/jobs/job-ids.ts'
 import type { PreparedJobs } from '../../../protocol/jobs/job-options.ts'

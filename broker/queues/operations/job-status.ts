@@ -1,5 +1,5 @@
 /** The status, result and cancellation of individual jobs. Any node handles a request, and forwards it to the queue's coordinator. */
-import { enableFeature } from '../../../controller/enable-feature.ts'
+import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { parseJobId } from '../../../protocol/jobs/job-ids.ts'

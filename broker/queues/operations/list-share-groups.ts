@@ -1,5 +1,5 @@
 /** Lists share groups. Separate from `share-groups.ts`, which is loaded only on nodes that have share groups. */
-import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import { QUEUE_STATE_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import type { NodeServices } from '../../membership/services.ts'

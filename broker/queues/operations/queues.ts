@@ -1,14 +1,14 @@
 /**
  * The Work operation on a partition leader: validates and authorizes a worker's request, applies its quota, and submits it to the queue.
  */
-import { enableFeature } from '../../../controller/enable-feature.ts'
+import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import { allNodesSupport, levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { Filter } from '../../../protocol/filter.ts'
-import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { Filter } from '../../../protocol/records/filter.ts'
+import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
 import { boundedStack, checkProgressSize, checkResultSize, REQUEST_RESULT_BYTES_MAX } from '../../../protocol/jobs/job-results.ts'
 import { isJson } from '../../../protocol/json/json-check.ts'
-import { validateGroupId } from '../../../protocol/names.ts'
+import { validateGroupId } from '../../../protocol/naming/names.ts'
 import {
   CONCURRENCY_MAX,
   PAUSE_MAX_MS,
@@ -18,7 +18,7 @@ import {
   type WorkerPolicy,
 } from '../../../protocol/jobs/queue-policy.ts'
 import { leaseRulesOf, RECEIVED_OFFSETS_MAX } from '../../../protocol/jobs/queue-rules.ts'
-import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions.ts'
+import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions/limits.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import { checkNotRouteGroup } from '../../groups/route-groups.ts'
 import { checkLength, checkRange, invalidRequest } from '../../limits/request-checks.ts'

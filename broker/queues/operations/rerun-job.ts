@@ -1,5 +1,5 @@
 /** Retries a failed job, or ends the delay of one. Any node handles a request, and calls the coordinators. */
-import { enableFeature } from '../../../controller/enable-feature.ts'
+import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { parseJobId } from '../../../protocol/jobs/job-ids.ts'

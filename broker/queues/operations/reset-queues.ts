@@ -1,12 +1,12 @@
 /** Resets and deletes queues. Any node handles the request, and calls the partition leaders and the coordinators. */
 
-import { enableFeature } from '../../../controller/enable-feature.ts'
+import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import { checkAllNodesSupport, levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
-import { Filter } from '../../../protocol/filter.ts'
-import { isInternalTopic } from '../../../protocol/internal-topics.ts'
-import { validateGroupId } from '../../../protocol/names.ts'
-import { skipGap } from '../../../protocol/offset-gaps.ts'
+import { Filter } from '../../../protocol/records/filter.ts'
+import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
+import { validateGroupId } from '../../../protocol/naming/names.ts'
+import { skipGap } from '../../../protocol/records/offset-gaps.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { NodeServices } from '../../membership/services.ts'

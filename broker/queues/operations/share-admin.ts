@@ -3,7 +3,7 @@
  * request, because only it tracks the members. The state of a share group is one queue per topic (`reset-queues.ts`).
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { validateGroupId } from '../../../protocol/names.ts'
+import { validateGroupId } from '../../../protocol/naming/names.ts'
 import type { Permission } from '../../access/access.ts'
 import { audited } from '../../access/audit/audited.ts'
 import type { RequestContext } from '../../access/request-context.ts'

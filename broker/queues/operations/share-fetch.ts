@@ -3,7 +3,7 @@
  * and lists the records in them that are leased to the member.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { validateGroupId } from '../../../protocol/names.ts'
+import { validateGroupId } from '../../../protocol/naming/names.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkIndirect } from '../../access/topic-visibility.ts'
 import { groupConfigOf } from '../../groups/group-config.ts'

@@ -1,6 +1,6 @@
 /** The heartbeat and describe operations of Kafka's share groups. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { validateGroupId } from '../../../protocol/names.ts'
+import { validateGroupId } from '../../../protocol/naming/names.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { type TopicFilter, visibleTo } from '../../access/topic-visibility.ts'
 import { type AssignedPartitions, bundlesOf } from '../../groups/assigned-partitions.ts'

@@ -2,7 +2,7 @@
  * Checks a request about a job of a group that has no workers on the topic. A job can be submitted, awaited and cancelled before the
  * group's first worker starts, so the request fails only if the name looks like a typo.
  */
-import { groupHint } from '../../../protocol/group-hint.ts'
+import { groupHint } from '../../../protocol/naming/group-hint.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import type { Access } from '../../access/access.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'

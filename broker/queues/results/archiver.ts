@@ -5,7 +5,7 @@
  * writing second copies (`pending-step.ts`).
  */
 import { topicById } from '../../../controller/metadata/lookup.ts'
-import type { MetadataView } from '../../../controller/metadata-view.ts'
+import type { MetadataView } from '../../../controller/feed/metadata-view.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
 import type { Shard } from '../../coordinator/shard.ts'

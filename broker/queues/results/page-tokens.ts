@@ -3,7 +3,7 @@
  * rule out a wrong match. The caller therefore compares the token in the outcome. Pure.
  */
 import { timeOfToken } from '../../../protocol/jobs/job-ids.ts'
-import { murmur2 } from '../../../protocol/partitioner.ts'
+import { murmur2 } from '../../../protocol/records/partitioner.ts'
 import { type IndexPage, PAGE_OFFSETS, type PageTokens } from './index-page.ts'
 
 export function withTokens(

@@ -1,5 +1,5 @@
 /** Encodes and decodes the records of `__queue_state` that hold job outcomes and their index. Pure. */
-import { asBuffer } from '../../../protocol/buffers.ts'
+import { asBuffer } from '../../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import {
   QueueOutcomeState,

@@ -3,7 +3,7 @@
  * jobs. Pure: returns the state records to write.
  */
 import { type ErrorCode, TidemarkError } from '../../../protocol/errors.ts'
-import { gapAt } from '../../../protocol/offset-gaps.ts'
+import { gapAt } from '../../../protocol/records/offset-gaps.ts'
 import { endAdvanceLease, grantAdvanceLease, voidAdvanceLease } from './advance-lease.ts'
 import { DEFAULT_LEASE_RULES } from './attempts.ts'
 import { Draft } from './draft.ts'

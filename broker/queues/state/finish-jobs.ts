@@ -1,7 +1,7 @@
 /** Decisions that finish or discard jobs without a worker. Pure. */
 import type { OffsetGaps } from '../../../protocol/gen/tidemark/v1/log.ts'
 import type { QueuePendingLetters } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
-import { countOffsets, type Gaps, skipGap } from '../../../protocol/offset-gaps.ts'
+import { countOffsets, type Gaps, skipGap } from '../../../protocol/records/offset-gaps.ts'
 import { Draft } from './draft.ts'
 import { expire } from './intake.ts'
 import type { JobCutoff } from '../leader/job-retention.ts'

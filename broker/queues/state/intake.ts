@@ -6,7 +6,7 @@
  * many go into the key's *backlog*. A backlog stores only an offset and a count. When the key needs more jobs, the leader scans the log
  * again from that offset.
  */
-import { countOffsets, type Gaps } from '../../../protocol/offset-gaps.ts'
+import { countOffsets, type Gaps } from '../../../protocol/records/offset-gaps.ts'
 import type { Draft } from './draft.ts'
 import { finishUnadmitted, withOptions } from './option-decisions.ts'
 import type { RecordOptions } from '../leader/record-options.ts'

@@ -1,5 +1,5 @@
 /** The state changes that job options cause: at admission, when a job is overdue, and when its dependencies have finished. Pure. */
-import { isoOf } from '../../../protocol/times.ts'
+import { isoOf } from '../../../protocol/text/times.ts'
 import { afterReject } from './attempts.ts'
 import { Draft } from './draft.ts'
 import { supersedeReturned } from '../limits/latest.ts'

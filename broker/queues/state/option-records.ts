@@ -1,5 +1,5 @@
 /** Encodes and decodes the job options in `__queue_state`. Pure. */
-import { asBuffer } from '../../../protocol/buffers.ts'
+import { asBuffer } from '../../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import {
   type QueueBlockOptions,

@@ -1,7 +1,7 @@
 /** The requests about individual jobs, and the lookup of the queue that they name. */
 import { topicById } from '../../../controller/metadata/lookup.ts'
-import { isInternalTopic } from '../../../protocol/internal-topics.ts'
-import { validateGroupId } from '../../../protocol/names.ts'
+import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
+import { validateGroupId } from '../../../protocol/naming/names.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { QueueId } from '../state/queue-state.ts'

@@ -2,7 +2,7 @@
 import { gapsOf } from '../../../controller/metadata/archives.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { gapAt } from '../../../protocol/offset-gaps.ts'
+import { gapAt } from '../../../protocol/records/offset-gaps.ts'
 import { sleep } from '../../../protocol/retry.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { logRangeOf, recordPortions } from '../../records/read-batches.ts'

@@ -4,7 +4,7 @@
  */
 import { levelOf } from '../../../controller/metadata/feature-levels.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
-import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
 import { tokenOf } from '../../../protocol/jobs/job-headers.ts'
 import { isDelayedToken, isTimedToken, parseJobId, timeOfToken } from '../../../protocol/jobs/job-ids.ts'
 import { missingResultError } from '../../../protocol/jobs/job-states.ts'

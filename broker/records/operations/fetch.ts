@@ -27,9 +27,9 @@ import {
   withoutAborted,
 } from '../../../log/transactions/committed-reads.ts'
 import { readBatchSize, readLastOffset, readLeaderEpoch } from '../../../protocol/records/batch-header.ts'
-import { detachSlice, totalBytes } from '../../../protocol/buffers.ts'
+import { detachSlice, totalBytes } from '../../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { gapAt } from '../../../protocol/offset-gaps.ts'
+import { gapAt } from '../../../protocol/records/offset-gaps.ts'
 import type { Access } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'

@@ -1,6 +1,6 @@
 /** Protects compacted topics from new partitions. Their keys would move, so a tombstone would miss the records that it should delete. */
 import { isMirrored } from '../../../controller/metadata/mirror-state.ts'
-import type { GrowTopic, GrowTopicsRequest, TopicResults } from '../../../controller/requests.ts'
+import type { GrowTopic, GrowTopicsRequest, TopicResults } from '../../../controller/requests/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isCompacted } from '../../../protocol/settings/topic-config.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'

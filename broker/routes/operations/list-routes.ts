@@ -1,7 +1,7 @@
 /** Lists routes with their positions, lag and errors. */
 import type { StoredRoute } from '../../../controller/metadata/routes.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { countOffsets } from '../../../protocol/offset-gaps.ts'
+import { countOffsets } from '../../../protocol/records/offset-gaps.ts'
 import type { Access } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkIndirect } from '../../access/topic-visibility.ts'

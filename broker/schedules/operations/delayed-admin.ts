@@ -6,8 +6,8 @@
  */
 import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
-import { SCHEDULED_TOPIC } from '../../../protocol/internal-topics.ts'
-import { isoOf } from '../../../protocol/times.ts'
+import { SCHEDULED_TOPIC } from '../../../protocol/naming/internal-topics.ts'
+import { isoOf } from '../../../protocol/text/times.ts'
 import type { AclOperation, Permission } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'

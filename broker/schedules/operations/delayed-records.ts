@@ -1,8 +1,8 @@
 /** Validates and stores delayed records. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { BatchBuilder, type ProducerStamp } from '../../../protocol/records/batch-builder.ts'
-import { DELAY_MAX_MS, DELAYED_RECORDS_MAX, delayTooLongError } from '../../../protocol/delays.ts'
-import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { DELAY_MAX_MS, DELAYED_RECORDS_MAX, delayTooLongError } from '../../../protocol/records/delays.ts'
+import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { AccessServices } from '../../access/services.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'

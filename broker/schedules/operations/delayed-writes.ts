@@ -1,6 +1,6 @@
 /** Stores records for delayed delivery when they are passed to a `TopicWriter` with a due time. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import { DELAYED_RECORDS_MAX } from '../../../protocol/delays.ts'
+import { DELAYED_RECORDS_MAX } from '../../../protocol/records/delays.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { NewRecord, WrittenRecord } from '../../records/topic-writer.ts'

@@ -1,6 +1,6 @@
 /** Schedule administration: create, change, list and preview. */
 import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
-import { scheduleNameProblem } from '../../../protocol/names.ts'
+import { scheduleNameProblem } from '../../../protocol/naming/names.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'

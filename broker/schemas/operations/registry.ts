@@ -1,5 +1,5 @@
 /** Runs a request of the schema registry's REST API, from any node. */
-import { SCHEMAS_TOPIC } from '../../../protocol/internal-topics.ts'
+import { SCHEMAS_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import type { RegistryRequest } from '../../../schemas/registry-api.ts'
 import { authorize } from '../../access/access.ts'
 import { audited } from '../../access/audit/audited.ts'

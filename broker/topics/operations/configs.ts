@@ -9,13 +9,13 @@ import type {
   AlterConfigsRequest,
   AlterConfigsResponse,
   ConfigResource,
-} from '../../../controller/requests.ts'
+} from '../../../controller/requests/requests.ts'
 import { CLUSTER_SETTINGS, clusterKeyOf, clusterNumber, isTopicDefault } from '../../../protocol/settings/cluster-config.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { GROUP_SETTINGS } from '../../../protocol/settings/group-config.ts'
 import { splitList } from '../../../protocol/settings/java-values.ts'
 import { keptSetting, NO_EFFECT } from '../../../protocol/settings/kept-settings.ts'
-import { validateGroupId } from '../../../protocol/names.ts'
+import { validateGroupId } from '../../../protocol/naming/names.ts'
 import { ambiguityRefusal } from '../../../protocol/settings/setting-spellings.ts'
 import { NEW_TOPIC_PARTITIONER, TOPIC_SETTINGS, type TopicSetting } from '../../../protocol/settings/topic-config.ts'
 import { type Access, type AclOperation, CLUSTER_NAME } from '../../access/access.ts'

@@ -12,7 +12,7 @@ import type {
   ListReassignmentsResponse,
   ReassignRequest,
   ReassignResponse,
-} from '../../../controller/requests.ts'
+} from '../../../controller/requests/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'

@@ -1,5 +1,5 @@
 /** Topic and cluster metadata operations. Changes go through the active controller; reads use the local metadata image. */
-import { machineCount } from '../../../controller/machines.ts'
+import { machineCount } from '../../../controller/metadata/machines.ts'
 import type { MetadataImage, NodeMetadata, TopicMetadata } from '../../../controller/metadata/image.ts'
 import { undrainedBrokers } from '../../../controller/metadata/lookup.ts'
 import { REPLICAS_USUAL } from '../../../controller/metadata/topic-defaults.ts'
@@ -13,11 +13,11 @@ import type {
   GrowTopicsRequest,
   TopicResult,
   TopicResults,
-} from '../../../controller/requests.ts'
-import { splitAddress } from '../../../protocol/addresses.ts'
+} from '../../../controller/requests/requests.ts'
+import { splitAddress } from '../../../protocol/naming/addresses.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { isInternalTopic } from '../../../protocol/internal-topics.ts'
-import { topicCollisionKey } from '../../../protocol/names.ts'
+import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
+import { topicCollisionKey } from '../../../protocol/naming/names.ts'
 import { ambiguityRefusal } from '../../../protocol/settings/setting-spellings.ts'
 import { sleep } from '../../../protocol/retry.ts'
 import { linkAbort, routineAbort } from '../../../runtime/abort.ts'

@@ -4,9 +4,9 @@
  */
 import { levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { TopicPartition } from '../../../protocol/ids.ts'
-import { isInternalTopic, TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
-import { TRANSACTION_STATES } from '../../../protocol/transaction-states.ts'
+import type { TopicPartition } from '../../../protocol/naming/ids.ts'
+import { isInternalTopic, TRANSACTION_STATE_TOPIC } from '../../../protocol/naming/internal-topics.ts'
+import { TRANSACTION_STATES } from '../../../protocol/transactions/states.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import { audited } from '../../access/audit/audited.ts'
 import type { RequestContext } from '../../access/request-context.ts'

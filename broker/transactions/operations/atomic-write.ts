@@ -2,7 +2,7 @@
 import { sequenceAfter } from '../../../protocol/records/batch-header.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { cancelled } from '../../../protocol/retry.ts'
-import { TRANSACTION_HEARTBEAT_MS } from '../../../protocol/transactions.ts'
+import { TRANSACTION_HEARTBEAT_MS } from '../../../protocol/transactions/limits.ts'
 import { allOf } from '../../../runtime/concurrently.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { appendIdempotent } from '../../records/append.ts'

@@ -1,6 +1,6 @@
 /** Collects one page of a sorted listing from the leaders of many partitions, and reports the partitions that could not be queried. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { TopicPartition } from '../../../protocol/ids.ts'
+import type { TopicPartition } from '../../../protocol/naming/ids.ts'
 import { checkRange } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { Caller, Router } from '../../records/router.ts'

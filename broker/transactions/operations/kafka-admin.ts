@@ -1,7 +1,7 @@
 /** The transaction calls of Kafka's admin clients, which send them to each coordinator and each partition themselves. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { TopicPartition } from '../../../protocol/ids.ts'
-import { TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import type { TopicPartition } from '../../../protocol/naming/ids.ts'
+import { TRANSACTION_STATE_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkCount, checkRange, invalidRequest } from '../../limits/request-checks.ts'

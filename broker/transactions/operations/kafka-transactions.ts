@@ -5,7 +5,7 @@
 import type { NodeMetadata } from '../../../controller/metadata/image.ts'
 import { hasClientProducerId, isTransactionalBatch, readProducerEpoch, readProducerId } from '../../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkCount, invalidRequest } from '../../limits/request-checks.ts'
 import type { PartitionServices } from '../../partitions/services.ts'

@@ -3,8 +3,8 @@
  * one attempt. The caller retries.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
-import { formatDuration } from '../../../protocol/units.ts'
+import { TRANSACTION_STATE_TOPIC } from '../../../protocol/naming/internal-topics.ts'
+import { formatDuration } from '../../../protocol/text/units.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { NodeConfig } from '../../config/node-config.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'

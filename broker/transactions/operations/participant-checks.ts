@@ -3,8 +3,8 @@
  * comes from the client library, the HTTP API or a Kafka producer.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { isInternalTopic } from '../../../protocol/internal-topics.ts'
-import { validateGroupId } from '../../../protocol/names.ts'
+import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
+import { validateGroupId } from '../../../protocol/naming/names.ts'
 import type { Access } from '../../access/access.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { PartitionServices } from '../../partitions/services.ts'

@@ -1,6 +1,6 @@
 /** Adapts grpc-js calls to operations: builds the request context, and turns async functions into unary handlers. */
 import type * as grpc from '@grpc/grpc-js'
-import { CALLER_HEADER, FORWARDED_HEADER, VERSION_TRAILER } from '../../../protocol/forwarding.ts'
+import { CALLER_HEADER, FORWARDED_HEADER, VERSION_TRAILER } from '../../../protocol/grpc/forwarding.ts'
 import { serverStreamOf } from '../../../protocol/grpc/grpc-inside.ts'
 import type { Access } from '../../access/access.ts'
 import { decodeCaller, type ForwardedCaller, unauthenticatedAccess } from '../../access/forwarded-caller.ts'

@@ -7,7 +7,7 @@
  */
 import type * as grpc from '@grpc/grpc-js'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { CALLER_HEADER, FORWARDED_HEADER, NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
+import { CALLER_HEADER, FORWARDED_HEADER, NODE_PROOF_HEADER } from '../../../protocol/grpc/forwarding.ts'
 import { type Access, NODE_ACCESS } from '../../access/access.ts'
 import type { Guard } from '../../access/guard.ts'
 import { GRPC_PERMISSIONS } from '../../access/required-permissions.ts'

@@ -3,8 +3,8 @@
  * them until a stream is ready, and to a node that cannot serve one.
  */
 import type { MethodDefinition } from '@grpc/grpc-js'
-import type { PeerAddress } from '../../../controller/peer-channels.ts'
-import { formatAddress } from '../../../protocol/addresses.ts'
+import type { PeerAddress } from '../../../controller/peers/peer-channels.ts'
+import { formatAddress } from '../../../protocol/naming/addresses.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { CALL_STREAM_CODEC, CallStream, STREAMED_WAIT_MS_MAX } from '../../../protocol/grpc/call-stream.ts'
 import { DirectStream } from '../../../protocol/grpc/direct-client.ts'

@@ -3,7 +3,7 @@
  * loaded on its first call.
  */
 import type { MethodDefinition, ServiceDefinition } from '@grpc/grpc-js'
-import type { PeerAddress, PeerChannels } from '../../../controller/peer-channels.ts'
+import type { PeerAddress, PeerChannels } from '../../../controller/peers/peer-channels.ts'
 import { fromErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { logService } from '../../../protocol/grpc/log-codec.ts'

@@ -3,7 +3,7 @@ import type { Duplex } from 'node:stream'
 import type * as grpc from '@grpc/grpc-js'
 import { ERROR_TRAILER, encodeErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { ERRORS, TidemarkError } from '../../../protocol/errors.ts'
-import { OUTCOME_TRAILER } from '../../../protocol/forwarding.ts'
+import { OUTCOME_TRAILER } from '../../../protocol/grpc/forwarding.ts'
 import { grpcJs } from './grpc-js.ts'
 
 /** The status with which a failed call ends. */

@@ -1,6 +1,6 @@
 /** `POST /console/encode`: encodes a key and a value without writing them, so that the console can show the warnings first. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { TOPIC_NAME_MAX_LENGTH } from '../../../protocol/names.ts'
+import { TOPIC_NAME_MAX_LENGTH } from '../../../protocol/naming/names.ts'
 import { textContent } from '../../../protocol/json/record-input.ts'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'

@@ -1,7 +1,7 @@
 /** An HTTP request with its response, and helpers to authenticate the caller and to respond. */
 import type http from 'node:http'
 import type { TidemarkError } from '../../../protocol/errors.ts'
-import { CALLER_HEADER, FORWARDED_FOR_HEADER, NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
+import { CALLER_HEADER, FORWARDED_FOR_HEADER, NODE_PROOF_HEADER } from '../../../protocol/grpc/forwarding.ts'
 import { routineAbort } from '../../../runtime/abort.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
 import { type Access, FULL_ACCESS } from '../../access/access.ts'

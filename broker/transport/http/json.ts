@@ -1,6 +1,6 @@
 /** Parses and validates JSON request bodies, within limits on their size in memory. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { type Duration, parseDuration } from '../../../protocol/units.ts'
+import { type Duration, parseDuration } from '../../../protocol/text/units.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import { measureJson } from '../../../protocol/json/json-source.ts'
 import type { ParsedJson } from '../../../protocol/json/record-input.ts'

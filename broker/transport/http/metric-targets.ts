@@ -1,6 +1,6 @@
 /** Prometheus HTTP service discovery: one target for each node of this machine, including those that are down. */
-import { nodesOfMachine } from '../../../controller/machines.ts'
-import { formatAddress } from '../../../protocol/addresses.ts'
+import { nodesOfMachine } from '../../../controller/metadata/machines.ts'
+import { formatAddress } from '../../../protocol/naming/addresses.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { addressedFor } from '../../topics/operations/topics.ts'

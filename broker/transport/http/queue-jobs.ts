@@ -1,6 +1,6 @@
 /** `/queues/TOPIC/…`: leases and settles jobs. A receipt identifies one worker's lease on a job. */
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
-import { Filter } from '../../../protocol/filter.ts'
+import { Filter } from '../../../protocol/records/filter.ts'
 import { ORDERINGS, parseLimits, policyOf } from '../../../protocol/jobs/queue-policy.ts'
 import { validJobHeaders } from '../../../protocol/jobs/job-headers.ts'
 import { formatJobId } from '../../../protocol/jobs/job-ids.ts'

@@ -1,7 +1,7 @@
 /** `GET /topics/NAME/records`: a page of records with the URL of the next one, a stream of events, or the value of one record. */
 import { once } from 'node:events'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { Filter } from '../../../protocol/filter.ts'
+import { Filter } from '../../../protocol/records/filter.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'

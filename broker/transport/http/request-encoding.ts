@@ -1,6 +1,6 @@
 /** Encodes the records of one request with the subjects of their topics, and keeps the warning for its response. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { SCHEMAS_TOPIC } from '../../../protocol/internal-topics.ts'
+import { SCHEMAS_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import type { RecordContent } from '../../../protocol/json/record-input.ts'
 import type { EncodedRecords, EncodingWarning, Part } from '../../../schemas/record-encoder.ts'
 import type { Access } from '../../access/access.ts'

@@ -1,7 +1,7 @@
 /** Copies the trace context of an HTTP request to the records that it writes. */
 import type http from 'node:http'
 import type { HeaderEntry } from '../../../protocol/records/batch-builder.ts'
-import { isHeaderNamed, TRACEPARENT, validTraceHeaders } from '../../../protocol/trace-context.ts'
+import { isHeaderNamed, TRACEPARENT, validTraceHeaders } from '../../../protocol/records/trace-context.ts'
 import { headersWhenMoved } from '../../records/reserved-headers.ts'
 import type { NewRecord, TopicWriter } from '../../records/topic-writer.ts'
 

@@ -4,7 +4,7 @@
  * A session belongs to the connection that opened it, and so to its principal, and ends with that connection. A connection has at most one
  * session. A consumer that gets no session, or loses it, sends full fetch requests.
  */
-import { TOPIC_NAME_MAX_LENGTH } from '../../../protocol/names.ts'
+import { TOPIC_NAME_MAX_LENGTH } from '../../../protocol/naming/names.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { FetchSession, type SessionDeps } from '../../records/fetch-session.ts'
 import { FETCH_PARTITIONS_MAX, type FetchPartition } from '../../records/operations/fetch.ts'

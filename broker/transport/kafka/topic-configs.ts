@@ -14,7 +14,7 @@ import { LONG_MAX, parseJavaLong, splitList } from '../../../protocol/settings/j
 import { KEPT_SETTINGS, keptSetting, NO_EFFECT } from '../../../protocol/settings/kept-settings.ts'
 import { UNLIMITED } from '../../../protocol/settings/setting-types.ts'
 import { safePeriod, TOPIC_SETTINGS, type TopicSetting } from '../../../protocol/settings/topic-config.ts'
-import { formatDuration, formatSize, parseSize, parseStoredDuration } from '../../../protocol/units.ts'
+import { formatDuration, formatSize, parseSize, parseStoredDuration } from '../../../protocol/text/units.ts'
 import type { ConfigSourceEntry } from '../../config/config.ts'
 import type { NodeConfig } from '../../config/node-config.ts'
 import { NODE_SETTINGS } from '../../config/node-settings.ts'

@@ -1,5 +1,5 @@
 /** The URLs and ARNs of queues. Only the name in them is significant, so they are valid on every node and in every region. Pure. */
-import { topicNameProblem } from '../../../protocol/names.ts'
+import { topicNameProblem } from '../../../protocol/naming/names.ts'
 import { quoted, SqsError } from './errors.ts'
 
 export const ACCOUNT = '000000000000'

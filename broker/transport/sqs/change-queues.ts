@@ -2,7 +2,7 @@
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
 import { sqsGroupOf } from '../../../protocol/jobs/queue-rules.ts'
 import { parseTopicConfig, type TopicConfig } from '../../../protocol/settings/topic-config.ts'
 import { audited } from '../../access/audit/audited.ts'

@@ -1,6 +1,6 @@
 /** The actions that list and describe queues. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import { topicNameProblem } from '../../../protocol/names.ts'
+import { topicNameProblem } from '../../../protocol/naming/names.ts'
 import { countJobs, listManagedQueues, retried, syncMetadata } from '../../queues/operations/managed-queues.ts'
 import { countDelayedJobs } from '../../schedules/operations/delayed-jobs.ts'
 import { queueArn, queueUrl } from './addresses.ts'

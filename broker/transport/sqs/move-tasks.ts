@@ -3,7 +3,7 @@ import { checkAllNodesSupport } from '../../../controller/metadata/feature-level
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { MoveTask, type UpdateMoveTasksRequest } from '../../../protocol/gen/tidemark/v1/redrive.ts'
 import { emptyMessage } from '../../../protocol/grpc/empty-message.ts'
-import { topicNameProblem } from '../../../protocol/names.ts'
+import { topicNameProblem } from '../../../protocol/naming/names.ts'
 import { audited } from '../../access/audit/audited.ts'
 import { ownerOf } from '../../access/owner-access.ts'
 import { checkIndirect } from '../../access/topic-visibility.ts'

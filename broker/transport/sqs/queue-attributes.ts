@@ -1,6 +1,6 @@
 /** Translates the attributes and tags of a queue to topic settings, and back. Pure. */
 import type { TopicConfig } from '../../../protocol/settings/topic-config.ts'
-import { formatDuration } from '../../../protocol/units.ts'
+import { formatDuration } from '../../../protocol/text/units.ts'
 import { DEFAULT_SETTINGS } from '../../queues/operations/managed-queues.ts'
 import { isObject } from '../http/json.ts'
 import { nameInArn, queueArn } from './addresses.ts'

@@ -1,6 +1,6 @@
 /** The TLS of a node: its certificates, inbound handshakes and connections to other nodes. Loaded only if a certificate is configured. */
 import * as grpc from '@grpc/grpc-js'
-import { splitAddress } from '../../../protocol/addresses.ts'
+import { splitAddress } from '../../../protocol/naming/addresses.ts'
 import { type Dial, dialSecurely, type Security } from '../../../protocol/grpc/grpc-dial.ts'
 import type { Log, Runtime } from '../../../runtime/runtime.ts'
 import { isInterrupted, speaksNoTls, type TlsClient } from '../../../runtime/tls-client.ts'

@@ -1,10 +1,10 @@
 /** Reads an untrusted configuration. A reader returns undefined for an absent or invalid value, so that one pass finds all problems. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { Filter } from '../../../protocol/filter.ts'
-import { isInternalTopic } from '../../../protocol/internal-topics.ts'
-import { validateTopicName } from '../../../protocol/names.ts'
-import { nearestName } from '../../../protocol/nearest-name.ts'
-import { UINT32_MAX } from '../../../protocol/units.ts'
+import { Filter } from '../../../protocol/records/filter.ts'
+import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
+import { validateTopicName } from '../../../protocol/naming/names.ts'
+import { nearestName } from '../../../protocol/naming/nearest-name.ts'
+import { UINT32_MAX } from '../../../protocol/text/units.ts'
 import { JsonNumber } from '../../lossless-json.ts'
 import type { ConfigurationProblem } from './types.ts'
 

@@ -1,6 +1,6 @@
 /** Reads the `mirrors` section, and converts a mirror's settings back to that form. */
 import type { MirrorSettings } from '../../../protocol/gen/tidemark/v1/mirror_types.ts'
-import { formatDuration, formatSize } from '../../../protocol/units.ts'
+import { formatDuration, formatSize } from '../../../protocol/text/units.ts'
 import { settingsOf } from '../mirror-calls.ts'
 import type { CreateMirrorOptions } from '../mirror-types.ts'
 import type { ExportedMirror } from './export-types.ts'

@@ -1,6 +1,6 @@
 /** The state and helpers that the planners of all resource kinds share. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { nearestName } from '../../../protocol/nearest-name.ts'
+import { nearestName } from '../../../protocol/naming/nearest-name.ts'
 import type { ClusterClient } from '../../cluster-client.ts'
 import type { AdminCall } from '../admin-call.ts'
 import type { Field } from './field.ts'

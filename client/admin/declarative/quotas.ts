@@ -1,6 +1,6 @@
 /** Reads and plans the `quotas` section. */
 import { fromErrorDetail } from '../../../protocol/grpc/error-wire.ts'
-import { formatSize, parseSize } from '../../../protocol/units.ts'
+import { formatSize, parseSize } from '../../../protocol/text/units.ts'
 import { QUOTA_KEYS, QuotaAdmin, type QuotaDescription, type QuotaSubject } from '../quota-admin.ts'
 import { formatSubject } from '../quota-text.ts'
 import type { Field } from './field.ts'

@@ -1,6 +1,6 @@
 /** Reads and plans the `routes` section. */
-import { validateGroupId } from '../../../protocol/names.ts'
-import { findPath, routesByTarget } from '../../../protocol/route-paths.ts'
+import { validateGroupId } from '../../../protocol/naming/names.ts'
+import { findPath, routesByTarget } from '../../../protocol/jobs/route-paths.ts'
 import { RouteAdmin, type RouteDescription } from '../route-admin.ts'
 import { PushAdmin } from '../webhook-admin.ts'
 import type { Field } from './field.ts'

@@ -1,7 +1,7 @@
 /** Reads the `schedules` section of a configuration. */
 import { isUint8Array } from 'node:util/types'
 import type { HeaderEntry } from '../../../protocol/records/batch-builder.ts'
-import { scheduleNameProblem } from '../../../protocol/names.ts'
+import { scheduleNameProblem } from '../../../protocol/naming/names.ts'
 import { thrownMessage } from '../../../runtime/identity.ts'
 import { usesContext } from '../../serialization.ts'
 import { type Codec, type CodecContext, json } from '../../topic.ts'

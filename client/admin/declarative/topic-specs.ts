@@ -1,7 +1,7 @@
 /** Reads the `topics` section of a configuration. */
 import { KEPT_SETTINGS, keptSetting } from '../../../protocol/settings/kept-settings.ts'
-import { topicCollisionKey } from '../../../protocol/names.ts'
-import { nearestName } from '../../../protocol/nearest-name.ts'
+import { topicCollisionKey } from '../../../protocol/naming/names.ts'
+import { nearestName } from '../../../protocol/naming/nearest-name.ts'
 import { storedSpelling } from '../../../protocol/settings/setting-spellings.ts'
 import { checkTopicConfig, TOPIC_SETTINGS } from '../../../protocol/settings/topic-config.ts'
 import { JsonNumber } from '../../lossless-json.ts'

@@ -1,6 +1,6 @@
 /** The types of declarative configuration: the desired state, and the plan that reaches it. */
 import type { Durability, PartitionerName } from '../../../protocol/settings/topic-config.ts'
-import type { Duration, Size } from '../../../protocol/units.ts'
+import type { Duration, Size } from '../../../protocol/text/units.ts'
 import type { TopicName } from '../../topic.ts'
 import type { RuleOperation, RuleResource } from '../acl-admin.ts'
 import type { AdminCall } from '../admin-call.ts'

@@ -1,7 +1,7 @@
 /** Reads the `webhooks` section of a configuration. Problems never quote a URL, a header value or a secret. */
-import { validateGroupId } from '../../../protocol/names.ts'
-import { parseDuration, UINT32_MAX } from '../../../protocol/units.ts'
-import { WEBHOOK_DEFAULTS } from '../../../protocol/webhook-defaults.ts'
+import { validateGroupId } from '../../../protocol/naming/names.ts'
+import { parseDuration, UINT32_MAX } from '../../../protocol/text/units.ts'
+import { WEBHOOK_DEFAULTS } from '../../../protocol/settings/webhook-defaults.ts'
 import type { Field } from './field.ts'
 
 /** An undefined field keeps the value of an existing webhook. */

@@ -1,8 +1,8 @@
 /** Plans the creation of webhooks, and updates in place. A plan shows no secret, no header value, and only the origin of a URL. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { PushDescription, PushSubscription, ValidateSubscriptionResponse } from '../../../protocol/gen/tidemark/v1/push.ts'
-import { formatDuration } from '../../../protocol/units.ts'
-import { WEBHOOK_DEFAULTS } from '../../../protocol/webhook-defaults.ts'
+import { formatDuration } from '../../../protocol/text/units.ts'
+import { WEBHOOK_DEFAULTS } from '../../../protocol/settings/webhook-defaults.ts'
 import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import { CONCURRENT_CHANGES_MAX } from '../change-queue.ts'
 import { PushAdmin } from '../webhook-admin.ts'

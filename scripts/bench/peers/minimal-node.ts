@@ -9,7 +9,7 @@
 import { fdatasync, openSync, writev } from 'node:fs'
 import net from 'node:net'
 import { promisify } from 'node:util'
-import { totalBytes } from '../../../protocol/buffers.ts'
+import { totalBytes } from '../../../protocol/bytes/buffers.ts'
 
 const HOST = '127.0.0.1'
 const LENGTH_BYTES = 4

@@ -4,7 +4,7 @@ import { ANONYMOUS } from '../../../broker/access/access.ts'
 import { AclIndex, type AuthorizationRequest } from '../../../broker/access/acl-index.ts'
 import type { Acl } from '../../../controller/metadata/access.ts'
 import { COMPANION_KINDS, companionTopics } from '../../../protocol/jobs/companion-topics.ts'
-import { INTERNAL_TOPICS } from '../../../protocol/internal-topics.ts'
+import { INTERNAL_TOPICS } from '../../../protocol/naming/internal-topics.ts'
 import { fc } from '../../support/properties.ts'
 
 const READ_ALL: Acl = {

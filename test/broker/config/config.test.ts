@@ -3,7 +3,7 @@ import { type ConfigSources, defaultNodeConfig, environmentName, loadNodeConfig 
 import { NODE_SETTINGS } from '../../../broker/config/node-settings.ts'
 import { parseListenAddress } from '../../../broker/config/setting-values.ts'
 import { TOPIC_SETTINGS } from '../../../protocol/settings/topic-config.ts'
-import { parseSize } from '../../../protocol/units.ts'
+import { parseSize } from '../../../protocol/text/units.ts'
 
 const entryOf = (sources: ConfigSources, key: string) => loadNodeConfig(sources).entries.find((entry) => entry.key === key)
 const invalid = (message: RegExp) => expect.objectContaining({ code: 'INVALID_CONFIG', message: expect.stringMatching(message) })

@@ -4,8 +4,8 @@ import { InternalTopic, type InternalTopicParts } from '../../../broker/coordina
 import { alterNodes } from '../../../controller/metadata/alter-nodes.ts'
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { createTopics } from '../../../controller/metadata/topics.ts'
-import type { CreateTopicsRequest } from '../../../controller/requests.ts'
-import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/internal-topics.ts'
+import type { CreateTopicsRequest } from '../../../controller/requests/requests.ts'
+import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { clusterOf, commit, createContext } from '../../controller/fixtures.ts'
 
 /**

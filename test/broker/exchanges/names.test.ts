@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { queueNameOf, resourceOf } from '../../../broker/exchanges/names.ts'
-import { groupIdProblem, topicNameProblem } from '../../../protocol/names.ts'
+import { groupIdProblem, topicNameProblem } from '../../../protocol/naming/names.ts'
 
 it('leaves ordinary names unchanged, and escapes the others', () => {
   expect(['a.b-c_d', 'a@é', '__audit'].map((name) => resourceOf('/', name))).toEqual(['a.b-c_d', 'a--40--C3--A9', '--5F_audit'])

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { ProducerIds } from '../../../broker/membership/producer-ids.ts'
-import type { ActiveController } from '../../../controller/active-controller.ts'
+import type { ActiveController } from '../../../controller/requests/active-controller.ts'
 
 /** Creates a producer id allocator whose stub controller returns these id blocks in order. */
 function idsFrom(...blocks: readonly (readonly [number, number])[]): ProducerIds {

@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { KeyPlacement, MISPLACED_MEMORY_MS, SCAN_PERIOD_MS } from '../../../broker/partitions/key-placement.ts'
 import type { Partition } from '../../../broker/partitions/partition.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import { partitionForKey } from '../../../protocol/partitioner.ts'
+import { partitionForKey } from '../../../protocol/records/partitioner.ts'
 import { compact, compactedConfig, keyedBatch, type KeyedRecord, putKeyed, roll } from '../../log/compaction-support.ts'
 import { createWorld, openDir } from '../../log/support.ts'
 

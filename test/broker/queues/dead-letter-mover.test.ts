@@ -7,7 +7,7 @@ import { beginLetters } from '../../../broker/queues/state/finish-jobs.ts'
 import { LiveQueue } from '../../../broker/queues/coordinator/live-queue.ts'
 import { queueKey } from '../../../broker/queues/state/queue-records.ts'
 import { NEW_JOB } from '../../../broker/queues/state/queue-state.ts'
-import type { MetadataView } from '../../../controller/metadata-view.ts'
+import type { MetadataView } from '../../../controller/feed/metadata-view.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { nodeTimers, silentLog } from '../../../runtime/node.ts'
 

@@ -4,7 +4,7 @@ import { markerEffect, markerToAppend, type ProducerEpoch } from '../../../broke
 import type { Participant } from '../../../broker/transactions/participants.ts'
 import { decodeRecord, encodeRecord, type TransactionalProducer } from '../../../broker/transactions/producer-records.ts'
 import { isLaterTransaction, nextTransactionNumber } from '../../../protocol/records/control-batch.ts'
-import { PARTICIPANTS_MAX, TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions.ts'
+import { PARTICIPANTS_MAX, TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions/limits.ts'
 
 const partition = (number: number): Participant => ({ kind: 'partition', topic: 'orders', topicId: 'id', partition: number })
 const failsWith = (code: string): unknown => expect.objectContaining({ code })

@@ -4,7 +4,7 @@ import * as grpc from '@grpc/grpc-js'
 import { expect, it } from 'vitest'
 import type { Broker } from '../../../broker/broker.ts'
 import { GrpcContext } from '../../../broker/transport/grpc/calls.ts'
-import { FORWARDED_HEADER } from '../../../protocol/forwarding.ts'
+import { FORWARDED_HEADER } from '../../../protocol/grpc/forwarding.ts'
 
 class Call extends EventEmitter {
   readonly metadata = new grpc.Metadata()

@@ -1,7 +1,7 @@
 /** An effectively-once consumer when messages are delayed and processes die, on virtual time. */
 import { expect, it } from 'vitest'
 import type { TransactionalConsumerOptions } from '../../../client/index.ts'
-import { TRANSACTION_SILENCE_MS } from '../../../protocol/transactions.ts'
+import { TRANSACTION_SILENCE_MS } from '../../../protocol/transactions/limits.ts'
 import type { CallMessage, Hold } from '../../sim/network.ts'
 import { committedOf, outcomeOf, send, type World, world } from './sim-support.ts'
 

@@ -4,7 +4,7 @@ import { type ClaimRecord, ClaimTable, claimOf } from '../../../broker/queues/de
 import { decodeRecord, encodeRecord } from '../../../broker/queues/state/queue-records.ts'
 import { BLOCK_OFFSETS, QueueState } from '../../../broker/queues/state/queue-state.ts'
 import { type IndexPage, PAGE_OFFSETS, positionIn, withEntries } from '../../../broker/queues/results/index-page.ts'
-import { asBuffer } from '../../../protocol/buffers.ts'
+import { asBuffer } from '../../../protocol/bytes/buffers.ts'
 import { QueueBlockValue, QueueRecordKey, QueueRecordState } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { JOB_HEADERS, parseJobHeaders, withJobHeaders } from '../../../protocol/jobs/job-headers.ts'
 import { formatJobId, parseJobId } from '../../../protocol/jobs/job-ids.ts'

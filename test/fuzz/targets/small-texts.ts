@@ -8,9 +8,9 @@ import { parseOffsetRange } from '../../../cli/records/consume-offset.ts'
 import { parseTarget, selectionOf } from '../../../cli/groups/group-reset.ts'
 import { parseBootstrap } from '../../../client/addresses.ts'
 import { json } from '../../../client/topic.ts'
-import { formatAddress, splitAddress } from '../../../protocol/addresses.ts'
-import { validateGroupId, validateTopicName } from '../../../protocol/names.ts'
-import { formatDuration, formatSize, parseDuration, parseSize } from '../../../protocol/units.ts'
+import { formatAddress, splitAddress } from '../../../protocol/naming/addresses.ts'
+import { validateGroupId, validateTopicName } from '../../../protocol/naming/names.ts'
+import { formatDuration, formatSize, parseDuration, parseSize } from '../../../protocol/text/units.ts'
 import { must, type Target } from '../target.ts'
 
 const NOW = 1_800_000_000_000

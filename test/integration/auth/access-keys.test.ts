@@ -2,7 +2,7 @@
 import { inspect } from 'node:util'
 import { Kafka, logLevel } from 'kafkajs'
 import { beforeAll, describe, expect, it } from 'vitest'
-import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
+import { AUDIT_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { type Credentials, sign } from '../../support/signed-requests.ts'
 import { sqsAt } from '../../support/sqs.ts'
 import { Bucket, untilArchived } from '../archive/archive-support.ts'

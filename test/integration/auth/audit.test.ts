@@ -12,7 +12,7 @@ import {
   DescribeTopicsRequest,
 } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import { FetchRequest } from '../../../protocol/gen/tidemark/v1/log.ts'
-import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
+import { AUDIT_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { logService } from '../../../protocol/grpc/log-codec.ts'
 import { fromPartial } from '../../support/partial-messages.ts'
 import { RawClient } from '../../support/raw-kafka-client.ts'

@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it } from 'vitest'
-import { FORWARDED_HEADER } from '../../../protocol/forwarding.ts'
+import { FORWARDED_HEADER } from '../../../protocol/grpc/forwarding.ts'
 import {
   ClusterService,
   CreateTopicsRequest,

@@ -11,7 +11,7 @@ import { JOIN_GROUP, SYNC_GROUP } from '../../../broker/transport/kafka/schemas/
 import { METADATA } from '../../../broker/transport/kafka/schemas/metadata.ts'
 import { SHARE_GROUP_HEARTBEAT } from '../../../broker/transport/kafka/schemas/share.ts'
 import { NO_ID } from '../../../broker/transport/kafka/schema.ts'
-import { INTERNAL_TOPICS } from '../../../protocol/internal-topics.ts'
+import { INTERNAL_TOPICS } from '../../../protocol/naming/internal-topics.ts'
 import type { RawClient } from '../../support/raw-kafka-client.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { type Deployment, SECURED_CLUSTER, type User } from '../topologies.ts'

@@ -1,4 +1,4 @@
-/** Kafka produce requests for a full partition. `test/kafka-clients/backlog.ts` tests the real clients. */
+/** Kafka produce requests for a full partition. `test/interop/kafka-clients/backlog.ts` tests the real clients. */
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { INIT_PRODUCER_ID, PRODUCE } from '../../../broker/transport/kafka/schemas/data.ts'
 import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'

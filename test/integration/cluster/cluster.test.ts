@@ -1,7 +1,7 @@
 /** Cluster growth, address changes, node loss and recovery. */
 import { describe, expect, it } from 'vitest'
 import { connect } from '../../../client/index.ts'
-import { PeerChannels } from '../../../controller/peer-channels.ts'
+import { PeerChannels } from '../../../controller/peers/peer-channels.ts'
 import { ClusterService, NodeAction } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import { nodeClock } from '../../../runtime/node.ts'
 import { freePort } from '../../support/node-process.ts'

@@ -10,7 +10,7 @@ import { LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH } from '../../../broker/transport
 import { OFFSET_COMMIT, OFFSET_DELETE, OFFSET_FETCH } from '../../../broker/transport/kafka/schemas/groups.ts'
 import { METADATA } from '../../../broker/transport/kafka/schemas/metadata.ts'
 import { FetchOffsetsRequest, GroupsService } from '../../../protocol/gen/tidemark/v1/groups.ts'
-import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/internal-topics.ts'
+import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { fromPartial } from '../../support/partial-messages.ts'
 import { RawClient } from '../../support/raw-kafka-client.ts'
 import { sayAll } from '../auth/kafka-support.ts'

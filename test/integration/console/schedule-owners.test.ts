@@ -2,7 +2,7 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { NodeSecret } from '../../../broker/access/node-secret.ts'
 import { openConsole } from '../../../cli/console-files.ts'
-import { NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
+import { NODE_PROOF_HEADER } from '../../../protocol/grpc/forwarding.ts'
 import { ControllerService, RegisterNodeRequest } from '../../../protocol/gen/tidemark/v1/controller.ts'
 import { NO_CONTEXTS, runCli } from '../../cli/support.ts'
 import { fromPartial } from '../../support/partial-messages.ts'

@@ -2,7 +2,7 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { type RetriedCall, Router } from '../../../broker/records/router.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import { QUEUE_STATE_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { lettersOf, newQueue, queueSettings, startFailingWorker } from '../jobs/job-support.ts'
 import { eventually, SECURED_CLUSTER, shareCluster, TOPOLOGIES } from '../topologies.ts'
 

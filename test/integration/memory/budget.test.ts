@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { defaultNodeConfig } from '../../../broker/config/config.ts'
 import { COUNT_LIMITS } from '../../../broker/monitoring/count-limits.ts'
-import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import { QUEUE_STATE_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { streamOf } from '../../support/random.ts'
 import { failureOf, fromAllNodes, newQueue, startFailingWorker, startWorker, textQueue, times, warningsOf } from '../jobs/job-support.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'

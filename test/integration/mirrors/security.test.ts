@@ -2,7 +2,7 @@
 import { inspect } from 'node:util'
 import { expect, it } from 'vitest'
 import type { MirrorSource } from '../../../client/index.ts'
-import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
+import { AUDIT_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { freePort } from '../../support/node-process.ts'
 import { contentOf } from '../archive/archive-support.ts'
 import { ADMIN } from '../auth/auth-support.ts'

@@ -1,7 +1,7 @@
 /** Queue filters, `ordering: 'latest'` and limits, through the library and HTTP. */
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Job, QueueOptions, Tidemark, WorkOptions } from '../../../client/index.ts'
-import { murmur2 } from '../../../protocol/partitioner.ts'
+import { murmur2 } from '../../../protocol/records/partitioner.ts'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
 
 type Options = WorkOptions<Buffer, Buffer> & Pick<QueueOptions, 'filter'>

@@ -4,7 +4,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { Router } from '../../../broker/records/router.ts'
 import { PartitionLog } from '../../../log/partition-log.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { SCHEDULED_TOPIC } from '../../../protocol/internal-topics.ts'
+import { SCHEDULED_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { streamOf } from '../../support/random.ts'
 import { OPEN_NODE, TOPOLOGIES } from '../topologies.ts'
 

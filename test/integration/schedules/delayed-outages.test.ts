@@ -1,7 +1,7 @@
 /** Delayed records and schedules on three secured nodes, while a node is down, still loading, or behind with its metadata. */
 import { beforeAll, expect, it, vi } from 'vitest'
 import { parseId } from '../../../broker/schedules/delayed-id.ts'
-import { SCHEDULED_TOPIC } from '../../../protocol/internal-topics.ts'
+import { SCHEDULED_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { numbers, type TestNode } from '../cluster-support.ts'
 import { lagMetadata } from '../metadata-lag.ts'
 import { type Deployment, SECURED_CLUSTER } from '../topologies.ts'

@@ -1,7 +1,7 @@
 /** The order, the headers and the administration of delayed records. */
 import { beforeAll, describe, expect, it } from 'vitest'
 import { type DelayedRecord, json, topic } from '../../../client/index.ts'
-import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
+import { AUDIT_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { numbers } from '../cluster-support.ts'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
 import { arrivals, delayRecords, deliveredValues, post, textsOf } from './schedule-support.ts'

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { expect, it } from 'vitest'
-import { SCHEMAS_TOPIC } from '../../../protocol/internal-topics.ts'
+import { SCHEMAS_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { usePlace } from '../../faults/support.ts'
 import { outOfSync } from '../../compatibility/stored-nodes.ts'
 import { avroRecord, TestRegistry } from '../../support/registry.ts'

@@ -1,6 +1,6 @@
 /** The registry's REST API. */
 import { beforeAll, describe, expect, it } from 'vitest'
-import { INTERNAL_TOPICS, SCHEMAS_TOPIC } from '../../../protocol/internal-topics.ts'
+import { INTERNAL_TOPICS, SCHEMAS_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { avroRecord, avroWrapper, TestRegistry } from '../../support/registry.ts'
 import { times } from '../jobs/job-support.ts'
 import { type Deployment, OPEN_NODE, TOPOLOGIES } from '../topologies.ts'

@@ -2,7 +2,7 @@
 import type { Transaction } from 'kafkajs'
 import { describe, expect, it } from 'vitest'
 import { CONFIRMATION_MS } from '../../../client/table/log-reader.ts'
-import { partitionForKey } from '../../../protocol/partitioner.ts'
+import { partitionForKey } from '../../../protocol/records/partitioner.ts'
 import { failureOf } from '../../client/support.ts'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
 import { compactedTopic, ControlledClient, kafkaProducer, produce, type Strings } from './table-support.ts'

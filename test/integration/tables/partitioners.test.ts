@@ -2,7 +2,7 @@
 import { CompressionTypes, type ICustomPartitioner } from 'kafkajs'
 import { describe, expect, it } from 'vitest'
 import { topic } from '../../../client/index.ts'
-import { murmur2, partitionForKey } from '../../../protocol/partitioner.ts'
+import { murmur2, partitionForKey } from '../../../protocol/records/partitioner.ts'
 import { Deployment, TOPOLOGIES } from '../topologies.ts'
 import { compactedTopic, contentsOf, kafkaProducer, produce } from './table-support.ts'
 

@@ -1,7 +1,7 @@
 /** Kafka's topic settings and the cluster-wide defaults, through the library and Kafka's protocol. */
 import kafkajs, { type Admin, type ConfigEntries } from 'kafkajs'
 import { beforeAll, describe, expect, it } from 'vitest'
-import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
+import { AUDIT_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { LONG_MAX } from '../../../protocol/settings/java-values.ts'
 import { valuesIn } from '../../faults/support.ts'
 import { authority } from '../tls-support.ts'

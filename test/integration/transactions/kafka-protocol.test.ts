@@ -12,9 +12,9 @@ import {
   TXN_OFFSET_COMMIT,
   WRITE_TXN_MARKERS,
 } from '../../../broker/transport/kafka/schemas/transactions.ts'
-import { NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
+import { NODE_PROOF_HEADER } from '../../../protocol/grpc/forwarding.ts'
 import { ControllerService, RegisterNodeRequest } from '../../../protocol/gen/tidemark/v1/controller.ts'
-import { PARTICIPANTS_MAX } from '../../../protocol/transactions.ts'
+import { PARTICIPANTS_MAX } from '../../../protocol/transactions/limits.ts'
 import { silentLog } from '../../../runtime/node.ts'
 import { fromPartial } from '../../support/partial-messages.ts'
 import { ADMIN, guardedNodes, PlainClient, SECRET } from '../auth/auth-support.ts'

@@ -1,7 +1,7 @@
 /** The transaction coordinator, through its gRPC API. */
 import { beforeAll, describe, expect, it } from 'vitest'
 import { TransactionsService } from '../../../protocol/gen/tidemark/v1/transactions.ts'
-import { PARTICIPANTS_MAX } from '../../../protocol/transactions.ts'
+import { PARTICIPANTS_MAX } from '../../../protocol/transactions/limits.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { type Deployment, OPEN_NODE, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
 import { committedValues, rawCall, RawTransaction, retried } from './support.ts'

@@ -7,7 +7,7 @@ import { decodeErrorDetail, ERROR_TRAILER, fromErrorDetail } from '../../../prot
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { LogService, ProduceRequest } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { type EndTransactionResponse, type ParticipantSet, TransactionsService } from '../../../protocol/gen/tidemark/v1/transactions.ts'
-import { TRANSACTION_HEARTBEAT_MS } from '../../../protocol/transactions.ts'
+import { TRANSACTION_HEARTBEAT_MS } from '../../../protocol/transactions/limits.ts'
 import { fromPartial } from '../../support/partial-messages.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { authority } from '../tls-support.ts'

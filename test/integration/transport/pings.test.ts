@@ -1,6 +1,6 @@
 /** A node that does not respond to the pings of its peers is demoted, so a busy one must not lose them. */
 import { expect, it, onTestFinished } from 'vitest'
-import { PeerChannels } from '../../../controller/peer-channels.ts'
+import { PeerChannels } from '../../../controller/peers/peer-channels.ts'
 import { nodeRuntime } from '../../../runtime/node.ts'
 import { OPEN_NODE } from '../topologies.ts'
 

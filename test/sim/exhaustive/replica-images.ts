@@ -9,7 +9,7 @@ import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } fr
 import { fenceNodes } from '../../../controller/metadata/node-states.ts'
 import { heartbeat, registerNode } from '../../../controller/metadata/nodes.ts'
 import { createTopics } from '../../../controller/metadata/topics.ts'
-import type { AlterPartitionResult, AlterPartitionsRequest } from '../../../controller/requests.ts'
+import type { AlterPartitionResult, AlterPartitionsRequest } from '../../../controller/requests/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { MetadataRecord } from '../../../protocol/gen/tidemark/v1/metadata.ts'
 import { clusterOf, commit, createContext, idOf, requestOf } from '../../controller/fixtures.ts'

@@ -7,7 +7,7 @@
  * Time passes only in a `wait` event, which simulates a delay longer than any timeout. The event is explored only where it changes a
  * leader's ISR proposal or high watermark. Skipping it elsewhere is safe, because it can still occur later.
  */
-import type { AlterPartitionsRequest } from '../../../controller/requests.ts'
+import type { AlterPartitionsRequest } from '../../../controller/requests/requests.ts'
 import type { Model } from './breadth-first.ts'
 import { Interned } from './interned.ts'
 import type { ReplicaBounds } from './replica-bounds.ts'

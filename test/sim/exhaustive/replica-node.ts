@@ -12,7 +12,7 @@ import { nextFetch, stepFor } from '../../../broker/partitions/replication/follo
 import { isFromActiveController, isProposalCurrent, settle } from '../../../broker/partitions/replication/isr-changer.ts'
 import { divergenceOf, noteProgress } from '../../../broker/partitions/replication/leader-rules.ts'
 import type { IsrProposal } from '../../../broker/partitions/replication/leader-state.ts'
-import type { AlterPartitionResult } from '../../../controller/requests.ts'
+import type { AlterPartitionResult } from '../../../controller/requests/requests.ts'
 import { LeaderEpochs } from '../../../log/leader-epochs.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { toErrorDetail } from '../../../protocol/grpc/error-wire.ts'

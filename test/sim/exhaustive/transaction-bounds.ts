@@ -1,5 +1,5 @@
 /** The bounds of a search over the transaction protocol, and the searches that the tests run. */
-import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions.ts'
+import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions/limits.ts'
 
 export type Protocol = 'library' | 'v2' | 'classic'
 

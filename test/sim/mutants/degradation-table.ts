@@ -25,7 +25,7 @@ export const DEGRADATION_MUTANTS: readonly Mutant[] = [
   {
     id: 'DG03',
     what: 'the probation does not grow after a relapse',
-    file: 'controller/demotions.ts',
+    file: 'controller/liveness/demotions.ts',
     find: '(this.#recentHistoryOf(node)?.relapses ?? -1) + 1',
     replace: '0',
     tests: DECISIONS,
@@ -41,7 +41,7 @@ export const DEGRADATION_MUTANTS: readonly Mutant[] = [
   {
     id: 'DG05',
     what: 'the controller demotes a node without witnesses',
-    file: 'controller/stall-detector.ts',
+    file: 'controller/liveness/stall-detector.ts',
     find: ' || !silence.isConfirmed || ',
     replace: ' || ',
     tests: SCENARIOS,
@@ -49,7 +49,7 @@ export const DEGRADATION_MUTANTS: readonly Mutant[] = [
   {
     id: 'DG06',
     what: 'a node abandons every request that a slow controller has yet to commit',
-    file: 'controller/active-controller.ts',
+    file: 'controller/requests/active-controller.ts',
     find: 'this.#writeTimeout = { address, ms }',
     replace: '',
     tests: SCENARIOS,
@@ -65,7 +65,7 @@ export const DEGRADATION_MUTANTS: readonly Mutant[] = [
   {
     id: 'DG08',
     what: 'a broker keeps polling a frozen controller for metadata',
-    file: 'controller/metadata-observer.ts',
+    file: 'controller/feed/metadata-observer.ts',
     find: 'if (isSuspect && this.#mayAbandon) poll.abort()',
     replace: '',
     tests: SCENARIOS,

@@ -1,6 +1,6 @@
 /** The downloads that consumers cause when they read more archived partitions than the cache has chunks. */
 import { expect, it } from 'vitest'
-import { PeerChannels } from '../../../controller/peer-channels.ts'
+import { PeerChannels } from '../../../controller/peers/peer-channels.ts'
 import { readBatchSize, readLastOffset } from '../../../protocol/records/batch-header.ts'
 import { FetchRequest, type FetchResponse, LogService } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { fromPartial } from '../../support/partial-messages.ts'

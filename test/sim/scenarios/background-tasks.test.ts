@@ -2,7 +2,7 @@
 import { expect, it, vi } from 'vitest'
 import type { TaskFailure } from '../../../broker/limits/failing-tasks.ts'
 import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
-import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import { QUEUE_STATE_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { SIM_CONFIG } from '../cluster.ts'
 import type { SimNode } from '../node.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'

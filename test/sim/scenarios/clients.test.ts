@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import type { Admin } from '../../../client/admin/admin.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { DUPLICATE_WINDOW } from '../../../protocol/ids.ts'
+import { DUPLICATE_WINDOW } from '../../../protocol/naming/ids.ts'
 import { splitBatches } from '../../../protocol/records/batch-reader.ts'
 import type { CallMessage } from '../network.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'

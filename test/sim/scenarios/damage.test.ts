@@ -1,8 +1,8 @@
 /** Bit flips, unreadable sectors and truncated files on one replica. */
 import { describe, expect, it } from 'vitest'
-import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/internal-topics.ts'
+import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { partitionForKey } from '../../../protocol/partitioner.ts'
+import { partitionForKey } from '../../../protocol/records/partitioner.ts'
 import type { SimNode } from '../node.ts'
 import { GroupReader } from './group-reader.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'

@@ -7,7 +7,7 @@ import { decodeProperties } from '../../../broker/exchanges/operations/field-cod
 import { textOf } from '../../../broker/exchanges/operations/text-fields.ts'
 import { messageBytesMax } from '../../../broker/exchanges/services.ts'
 import type { Delivery, Outcome } from '../../../broker/exchanges/session-types.ts'
-import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import { QUEUE_STATE_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { idOf, SimSession } from '../pipelines/amqp/session.ts'
 import { CALM_CONFIG } from '../pipelines/run.ts'
 import { play, type Scenario } from './scenario.ts'

@@ -1,7 +1,7 @@
 /** Job ids, deduplication and dependencies across failovers and unclean elections. */
 import { describe, expect, it } from 'vitest'
 import { Reject } from '../../../client/index.ts'
-import { SCHEDULED_TOPIC } from '../../../protocol/internal-topics.ts'
+import { SCHEDULED_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { SIM_CONFIG } from '../cluster.ts'
 import { openQueue } from '../pipelines/jobs/outcome.ts'
 import { type Jobs, PARTS, STATE, withJobs } from './job-fixture.ts'

@@ -1,7 +1,7 @@
 /** Deduplication, cancellations and dependencies over long waits and at their limits. */
 import { describe, expect, it } from 'vitest'
 import { queueKey } from '../../../broker/queues/state/queue-records.ts'
-import { partitionForKey } from '../../../protocol/partitioner.ts'
+import { partitionForKey } from '../../../protocol/records/partitioner.ts'
 import { openQueue } from '../pipelines/jobs/outcome.ts'
 import { PARTS, STATE, withJobs } from './job-fixture.ts'
 import { TOPIC } from './scenario.ts'

@@ -1,6 +1,6 @@
 /** Three machines of 32 cores, with the production timeouts. */
 import { expect, it } from 'vitest'
-import { nodeCountFor } from '../../../controller/machines.ts'
+import { nodeCountFor } from '../../../controller/metadata/machines.ts'
 import { checkRecovery } from '../recovery-checks.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 

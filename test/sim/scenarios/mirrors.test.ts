@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest'
 import { FULL_ACCESS } from '../../../broker/access/access.ts'
 import { healthWarnings } from '../../../broker/mirrors/monitoring.ts'
-import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/internal-topics.ts'
+import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { Clusters, MIRROR } from '../pipelines/mirrors/clusters.ts'
 import { CALM_CONFIG } from '../pipelines/run.ts'
 

@@ -1,7 +1,7 @@
 /** The retirement of an AMQP worker id must not treat a delivered message as undelivered, which would clear its `redelivered` flag. */
 import { expect, it } from 'vitest'
 import { LEASE_MS } from '../../../broker/exchanges/stores/store.ts'
-import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import { QUEUE_STATE_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { idOf, SimSession } from '../pipelines/amqp/session.ts'
 import { CALM_CONFIG } from '../pipelines/run.ts'
 import { play, type Scenario } from './scenario.ts'

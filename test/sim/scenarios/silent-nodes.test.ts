@@ -1,6 +1,6 @@
 /** Connected clients leave a frozen or unreachable node as soon as it is replaced, and add no load to a node that is only slow. */
 import { describe, expect, it, vi } from 'vitest'
-import { CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import { CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import type { SimClient } from '../cluster.ts'
 import type { CallMessage } from '../network.ts'
 import { openQueue } from '../pipelines/jobs/outcome.ts'

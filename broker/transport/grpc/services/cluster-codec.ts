@@ -1,5 +1,5 @@
 /**
- * Encodes the `Cluster` responses that a broker produces itself. `controller/request-codec.ts` covers the calls that the active controller
+ * Encodes the `Cluster` responses that a broker produces itself. `controller/requests/request-codec.ts` covers the calls that the active controller
  * handles.
  */
 import { demotionReasonOf } from '../../../../controller/metadata/degradation.ts'
@@ -7,8 +7,8 @@ import { featureLevelOf, releaseOf } from '../../../../controller/metadata/featu
 import type { NodeMetadata, PartitionMetadata } from '../../../../controller/metadata/image.ts'
 import { isMirrored } from '../../../../controller/metadata/mirror-state.ts'
 import { listedConfigs } from '../../../../controller/metadata/topic-defaults.ts'
-import { decodeResource } from '../../../../controller/request-codec.ts'
-import type { ConfigResource } from '../../../../controller/requests.ts'
+import { decodeResource } from '../../../../controller/requests/request-codec.ts'
+import type { ConfigResource } from '../../../../controller/requests/requests.ts'
 import { toErrorDetail } from '../../../../protocol/grpc/error-wire.ts'
 import type {
   DescribeClusterResponse,

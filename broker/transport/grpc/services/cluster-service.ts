@@ -1,6 +1,6 @@
 /** The `Cluster` service: maps each RPC to its operation. */
-import { CODECS } from '../../../../controller/request-codec.ts'
-import type { ControllerCall, RequestOf, ResponseOf } from '../../../../controller/requests.ts'
+import { CODECS } from '../../../../controller/requests/request-codec.ts'
+import type { ControllerCall, RequestOf, ResponseOf } from '../../../../controller/requests/requests.ts'
 import type { ClusterServer } from '../../../../protocol/gen/tidemark/v1/cluster.ts'
 import type { Broker } from '../../../broker.ts'
 import { initProducer } from '../../../records/operations/produce.ts'

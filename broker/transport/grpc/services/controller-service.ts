@@ -1,7 +1,7 @@
 /** The `Controller` service, which other nodes call on a controller. */
-import { fetchMetadata, serializeFeedResponse } from '../../../../controller/metadata-feed.ts'
-import { toWireHandler, type WireRequestOf, type WireResponseOf } from '../../../../controller/request-codec.ts'
-import type { ControllerCall } from '../../../../controller/requests.ts'
+import { fetchMetadata, serializeFeedResponse } from '../../../../controller/feed/metadata-feed.ts'
+import { toWireHandler, type WireRequestOf, type WireResponseOf } from '../../../../controller/requests/request-codec.ts'
+import type { ControllerCall } from '../../../../controller/requests/requests.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { type ControllerServer, ControllerService } from '../../../../protocol/gen/tidemark/v1/controller.ts'
 import type { ClusterMember, ControllerNode } from '../../../membership/controller-node.ts'

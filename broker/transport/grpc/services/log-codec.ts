@@ -11,7 +11,7 @@ import {
   type ListOffsetsResponse,
   OffsetPosition,
 } from '../../../../protocol/gen/tidemark/v1/log.ts'
-import { topicIdOf } from '../../../../protocol/ids.ts'
+import { topicIdOf } from '../../../../protocol/naming/ids.ts'
 import type {
   FetchRequestMessage,
   FetchResponseMessage,

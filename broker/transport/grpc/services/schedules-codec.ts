@@ -9,7 +9,7 @@ import {
   type ListSchedulesResponse,
   ScheduleAction,
 } from '../../../../protocol/gen/tidemark/v1/schedules.ts'
-import { topicIdOf } from '../../../../protocol/ids.ts'
+import { topicIdOf } from '../../../../protocol/naming/ids.ts'
 import { fromRecordMessage, toRecordMessage } from '../../../../protocol/records/record-message.ts'
 import type { DelayedRecord, DelayRecordsRequest as DelayOperationRequest } from '../../../schedules/operations/delayed-records.ts'
 import type { ScheduleChange, ScheduleDescription } from '../../../schedules/recurring.ts'

@@ -12,7 +12,7 @@ import type {
   InitTransactionsRequest,
   TransactionsServer,
 } from '../../../../protocol/gen/tidemark/v1/transactions.ts'
-import { TRANSACTION_EPOCH_MAX } from '../../../../protocol/transactions.ts'
+import { TRANSACTION_EPOCH_MAX } from '../../../../protocol/transactions/limits.ts'
 import type { Broker } from '../../../broker.ts'
 import { checkRange, invalidRequest } from '../../../limits/request-checks.ts'
 import type { Inquiry, Marker } from '../../../transactions/markers.ts'

@@ -1,7 +1,7 @@
 /** Committed offsets of groups: OffsetCommit, OffsetFetch and OffsetDelete. */
 import { gapsOf } from '../../../../controller/metadata/archives.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { type Gaps, skipGap } from '../../../../protocol/offset-gaps.ts'
+import { type Gaps, skipGap } from '../../../../protocol/records/offset-gaps.ts'
 import {
   commitOffsets,
   deleteOffsets,

@@ -5,7 +5,7 @@
  */
 import type { NodeMetadata, TopicMetadata } from '../../../../controller/metadata/image.ts'
 import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
-import { validateTopicName } from '../../../../protocol/names.ts'
+import { validateTopicName } from '../../../../protocol/naming/names.ts'
 import { CLUSTER_NAME } from '../../../access/access.ts'
 import { type DescribedTopic, describeCluster, describeTopics } from '../../../topics/operations/topics.ts'
 import { authorizedOperations } from '../access-numbers.ts'

@@ -15,7 +15,7 @@ import {
 } from '../../../../protocol/records/batch-header.ts'
 import { codecNumber } from '../../../../protocol/compression/compression.ts'
 import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
-import { isInternalTopic } from '../../../../protocol/internal-topics.ts'
+import { isInternalTopic } from '../../../../protocol/naming/internal-topics.ts'
 import { type RecordSelector, scanBatch } from '../../../../protocol/records/record-scanner.ts'
 import { isCompacted } from '../../../../protocol/settings/topic-config.ts'
 import type { Timer } from '../../../../runtime/runtime.ts'

@@ -1,5 +1,5 @@
 /** DescribeQuorum. Raft indexes start at 1 and Kafka's offsets at 0, so the last index of a log equals its log end offset. */
-import type { DescribeQuorumResponse, FollowerAges } from '../../../../controller/requests.ts'
+import type { DescribeQuorumResponse, FollowerAges } from '../../../../controller/requests/requests.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { describeQuorumAtLeader } from '../../../topics/operations/reassignments.ts'
 import { addressedFor } from '../../../topics/operations/topics.ts'

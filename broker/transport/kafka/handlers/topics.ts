@@ -1,6 +1,6 @@
 /** CreateTopics, DeleteTopics and CreatePartitions. */
 import { plannedLayers } from '../../../../controller/metadata/topic-defaults.ts'
-import type { CreateTopic, CreateTopicResult } from '../../../../controller/requests.ts'
+import type { CreateTopic, CreateTopicResult } from '../../../../controller/requests/requests.ts'
 import { type ErrorCode, TidemarkError } from '../../../../protocol/errors.ts'
 import { createTopics, deleteTopics, deleteTopicsById, growTopics } from '../../../topics/operations/topics.ts'
 import type { KafkaCall } from '../call.ts'

@@ -1,5 +1,5 @@
 /** A client connection to a Kafka broker: framing, versions, timeouts and the SASL session. Any failure closes it and rejects all requests. */
-import { formatAddress } from '../../../../protocol/addresses.ts'
+import { formatAddress } from '../../../../protocol/naming/addresses.ts'
 import { ERRORS, type TidemarkError } from '../../../../protocol/errors.ts'
 import { FrameReader } from '../../../../protocol/grpc/frame-reader.ts'
 import { thrownMessage } from '../../../../runtime/identity.ts'

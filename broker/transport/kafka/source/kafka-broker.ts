@@ -1,5 +1,5 @@
 /** Translates a mirror's requests about records and groups to the Kafka protocol. */
-import type { TopicPartition } from '../../../../protocol/ids.ts'
+import type { TopicPartition } from '../../../../protocol/naming/ids.ts'
 import type { FetchLimits, GroupOffset, SourceBroker, SourceFetch, SourceOffset, SourcePartition } from '../../../mirrors/source.ts'
 import { NO_ID } from '../schema.ts'
 import { DESCRIBE_LOG_DIRS } from '../schemas/admin.ts'

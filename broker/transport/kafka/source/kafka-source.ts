@@ -1,6 +1,6 @@
 /** The Kafka client of a mirror: broker discovery, its connections, and the requests that any broker can serve. */
 import type { Acl } from '../../../../controller/metadata/access.ts'
-import { formatAddress, splitAddress } from '../../../../protocol/addresses.ts'
+import { formatAddress, splitAddress } from '../../../../protocol/naming/addresses.ts'
 import { waitAtMost } from '../../../../protocol/retry.ts'
 import { LONG_MAX } from '../../../../protocol/settings/java-values.ts'
 import { chunksOf } from '../../../../runtime/turns.ts'

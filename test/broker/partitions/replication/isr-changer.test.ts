@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { IsrChanger, type IsrPartition } from '../../../../broker/partitions/replication/isr-changer.ts'
 import type { IsrProposal } from '../../../../broker/partitions/replication/leader-state.ts'
-import type { AlterPartitionResult, AlterPartitionsResponse } from '../../../../controller/requests.ts'
+import type { AlterPartitionResult, AlterPartitionsResponse } from '../../../../controller/requests/requests.ts'
 import { type ErrorCode, TidemarkError } from '../../../../protocol/errors.ts'
 import { createWorld, TOPIC_ID } from '../../../log/support.ts'
 

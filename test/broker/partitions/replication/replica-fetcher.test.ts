@@ -8,7 +8,7 @@ import {
   ReplicaFetchers,
   type ReplicaStreamEvents,
 } from '../../../../broker/partitions/replication/replica-fetcher.ts'
-import { PeerChannels } from '../../../../controller/peer-channels.ts'
+import { PeerChannels } from '../../../../controller/peers/peer-channels.ts'
 import type { ReplicaFetchRequest } from '../../../../protocol/gen/tidemark/v1/replica.ts'
 import type { ReplicaFetchResultMessage } from '../../../../protocol/grpc/replica-codec.ts'
 import { nodeRuntime, silentLog } from '../../../../runtime/node.ts'
