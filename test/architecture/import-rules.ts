@@ -11,8 +11,8 @@ interface Module {
 }
 
 export const MODULES: Readonly<Record<string, Module>> = {
-  runtime: { modules: [], packages: [] },
-  protocol: { modules: ['runtime'], packages: ['@bufbuild/protobuf', '@grpc/grpc-js', 'lz4js', 'murmurhash3js', 'snappyjs'] },
+  runtime: { modules: [], packages: ['lru-cache', 'tinyqueue'] },
+  protocol: { modules: ['runtime'], packages: ['@bufbuild/protobuf', '@grpc/grpc-js', 'leven', 'lz4js', 'murmurhash3js', 'snappyjs'] },
   schemas: { modules: ['protocol', 'runtime'], packages: ['@bufbuild/protobuf', 'ajv', 'ajv-draft-04', 'avsc', 'protobufjs'] },
   log: { modules: ['protocol', 'runtime'], packages: [] },
   controller: { modules: ['protocol', 'runtime'], packages: ['@grpc/grpc-js', 'level'] },
@@ -20,6 +20,7 @@ export const MODULES: Readonly<Record<string, Module>> = {
     modules: ['log', 'controller', 'schemas', 'protocol', 'runtime'],
     packages: [
       '@grpc/grpc-js',
+      '@grpc/reflection',
       'croner',
       'ipaddr.js',
       'jose',
@@ -28,6 +29,7 @@ export const MODULES: Readonly<Record<string, Module>> = {
       're2js',
       'workerpool',
       'ws',
+      'zod',
       '@aws-sdk/client-s3',
       '@aws-sdk/credential-provider-node',
       '@smithy/core',
