@@ -11,11 +11,11 @@
  * On macOS and Windows the file has only the pid, and a process that started after the file's modification time is not the holder.
  * The lock does not work across pid namespaces, such as containers that share a volume.
  */
+import { randomBytes } from 'node:crypto'
 import { link, readdir, readFile, realpath, rm, stat, truncate, utimes, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { retryWhileBusy } from './busy-files.ts'
 import { hasFixedStartTimes, processStartMs } from './process-start.ts'
-import { randomBytes } from './random-bytes.ts'
 import { type DirectoryLock, systemCodeOf } from './runtime.ts'
 
 /** The locks that this process holds, by path. */

@@ -2,9 +2,9 @@
  * The production `Runtime`. `protocol/`, `log/`, `controller/`, `broker/` and `client/` get time, timers, randomness and files only through
  * a `Runtime`. Only the entry points that assemble a node or client import this file.
  */
+import { randomBytes } from 'node:crypto'
 import { nodeFiles } from './node-files.ts'
 import { memoryLimits } from './node-memory.ts'
-import { randomBytes } from './random-bytes.ts'
 import type { Clock, Log, Random, Runtime, Timer, Timers } from './runtime.ts'
 
 export const nodeClock: Clock = {

@@ -1,11 +1,11 @@
 /** `tidemark serve --cores`: starts, restarts and stops the nodes of a machine. This process holds no data and serves no requests. */
+import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { mkdir, readFile, rename, writeFile } from 'node:fs/promises'
 import { availableParallelism } from 'node:os'
 import { dirname } from 'node:path'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { thrownMessage } from '../../runtime/identity.ts'
-import { randomBytes } from '../../runtime/random-bytes.ts'
 import type { Log } from '../../runtime/runtime.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
 import { onInterrupt, QUIESCE_STEPS } from '../terminal/interrupts.ts'
