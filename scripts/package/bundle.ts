@@ -94,7 +94,7 @@ function licenseOf(name: string): string {
   const { version, license } = JSON.parse(readFileSync(join(directory, 'package.json'), 'utf8')) as Readonly<Record<string, string>>
   const files = readdirSync(directory, { recursive: true, encoding: 'utf8' })
   const heads = files.filter((file) => /^dist\/esm\/wire\/.*\.js$/.test(file)).flatMap((file) => noticesIn(join(directory, file)))
-  const licenseFile = files.find((file) => /^LICENSE(\.md)?$/.test(file))
+  const licenseFile = files.find((file) => /^LICENSE(\.md)?$/i.test(file))
   const texts = licenseFile !== undefined ? [readFileSync(join(directory, licenseFile), 'utf8')] : [...new Set(heads)]
   return `${name} ${version} (${license})\n\n${texts.join('\n')}`
 }

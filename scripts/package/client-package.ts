@@ -5,7 +5,7 @@ import type { OutputChunk } from 'rolldown'
 import { root } from '../tools.ts'
 import { licensesOf, output, packageOf, reachable } from './bundle.ts'
 import { writeDeclarations } from './declarations.ts'
-import { CLIENT, SCHEMAS, THREAD_MAIN, THREAD_POOL } from './library.ts'
+import { CLIENT, SCHEMAS, THREAD_MAIN } from './library.ts'
 
 const NAME = 'tidemark-client'
 
@@ -17,7 +17,7 @@ export function buildClientPackage(library: readonly OutputChunk[]): void {
       ([, id = '']) => id,
     )
   const filesOf = (...entries: readonly string[]): ReadonlySet<string> =>
-    reachable([...[...entries, THREAD_POOL].flatMap((entry) => [`${entry}.js`, `${entry}.cjs`]), THREAD_MAIN], (file) =>
+    reachable([...entries.flatMap((entry) => [`${entry}.js`, `${entry}.cjs`]), THREAD_MAIN], (file) =>
       requiredBy(file).flatMap((id) => (id.startsWith('.') ? [posix.join(file, '..', id)] : [])),
     )
   const packagesOf = (files: ReadonlySet<string>): Set<string> => new Set([...files].flatMap(requiredBy).map(packageOf))

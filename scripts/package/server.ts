@@ -4,7 +4,7 @@ import { join, relative } from 'node:path'
 import type { Plugin } from 'rolldown'
 import { root } from '../tools.ts'
 import { bundle, compiled, output, writeEsModules } from './bundle.ts'
-import { CLIENT, GRPC, PLAIN_EXPORTS, PORTABLE_REQUIRES, TESTING } from './library.ts'
+import { BUNDLED, CLIENT, GRPC, PORTABLE_REQUIRES, TESTING } from './library.ts'
 import { USE_REAL_TIMERS } from './real-timers.ts'
 
 /** The CLI's launcher. It is plain JavaScript, so that an unsupported Node.js version can parse it and report that it is too old. */
@@ -44,16 +44,8 @@ const FROM_LIBRARY: Plugin = {
 export async function buildServer(): Promise<void> {
   const chunks = await bundle({
     entries: ['cli/main', TESTING, SCHEMA_THREAD],
-    bundled: [
-      // `FROM_LIBRARY` resolves this.
-      '@grpc/grpc-js',
-      // Every start needs the argument parser and the protobuf wire codec.
-      'commander',
-      '@bufbuild/protobuf/wire',
-      // This has no CommonJS build, so Jest cannot load it.
-      'jose',
-    ],
-    plugins: [THREAD_LOCATION, FROM_LIBRARY, USE_REAL_TIMERS, PORTABLE_REQUIRES, PLAIN_EXPORTS],
+    bundled: BUNDLED,
+    plugins: [THREAD_LOCATION, FROM_LIBRARY, USE_REAL_TIMERS, PORTABLE_REQUIRES],
     // The modules that locate files relative to `import.meta.url` all come from this directory, so their paths stay valid.
     directory: 'cli',
     // Shared modules get their own chunk, so that the client, the commands and the node do not load each other's code.

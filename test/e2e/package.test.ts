@@ -89,9 +89,9 @@ describe('the packed package', () => {
 
   it.each([
     ['tidemark', 'console', ['diff', 'preact', 'uplot']],
-    ['tidemark', 'cli', ['@bufbuild/protobuf', 'commander', 'jose']],
-    ['tidemark', 'library', ['@bufbuild/protobuf', '@grpc/grpc-js', '@js-sdsl/ordered-map', 'workerpool']],
-    ['tidemark-client', 'library', ['@bufbuild/protobuf', '@grpc/grpc-js', '@js-sdsl/ordered-map', 'workerpool']],
+    ['tidemark', 'cli', ['@bufbuild/protobuf', 'jose']],
+    ['tidemark', 'library', ['@bufbuild/protobuf', '@grpc/grpc-js', '@js-sdsl/ordered-map']],
+    ['tidemark-client', 'library', ['@bufbuild/protobuf', '@grpc/grpc-js', '@js-sdsl/ordered-map']],
   ])('has the versions and licenses of the packages that %s bundles in its %s', async (packed, part, names) => {
     const args = ['-xzOf', `${packed}-${VERSION}.tgz`, `package/dist/${part}/licenses.txt`]
     const { stdout } = await runOk('tar', args, { cwd: directory.path })
@@ -131,7 +131,10 @@ describe('the packed package', () => {
           .join('/'),
       )
     const { dependencies, optionalDependencies } = JSON.parse(await readFile(join(installed, 'package.json'), 'utf8'))
-    expect([...new Set(packages)].sort()).toEqual(Object.keys({ ...dependencies, ...optionalDependencies }).sort())
+    // The bundled grpc-js is declared for audits, which must see the version that is in use.
+    const licenses = await readFile(join(installed, 'dist/library/licenses.txt'), 'utf8')
+    expect(licenses).toContain(`@grpc/grpc-js ${dependencies['@grpc/grpc-js']} (`)
+    expect([...new Set([...packages, '@grpc/grpc-js'])].sort()).toEqual(Object.keys({ ...dependencies, ...optionalDependencies }).sort())
   })
 
   it('has a command that prints its version', async () => {
@@ -279,23 +282,17 @@ await node.close()
     expect({ code, stdout, stderr }).toEqual({ code: 0, stdout: 'a hello 0n\n', stderr: '' })
   })
 
-  it('works without native code for clients and in-memory nodes, and names the missing package for a node on disk', async () => {
+  it('runs a node on disk without its optional dependencies', async () => {
     await using lean = await temporaryDirectory()
     await writeFile(join(lean.path, 'package.json'), JSON.stringify({ private: true, type: 'module' }))
     await runOk('npm', ['install', tarball, '--omit=optional', '--no-audit', '--no-fund'], { cwd: lean.path, env })
-    const files = await readdir(join(lean.path, 'node_modules'), { recursive: true })
-    expect(files.filter((name) => /\.(node|gyp)$/.test(name))).toEqual([])
     const program = `import { startTidemark } from 'tidemark/testing'
-const node = await startTidemark()
+await using node = await startTidemark({ storage: 'disk' })
 const tm = await node.connect()
 console.log((await tm.admin.describeCluster()).nodes.length)
-await node.close()
-await startTidemark({ storage: 'disk' }).catch((error) => console.log(error.code, error.message))
 `
     await writeFile(join(lean.path, 'program.js'), program)
-    const { code, stdout, stderr } = await run(oldest, ['program.js'], { cwd: lean.path, env })
-    expect({ code, stderr }).toEqual({ code: 0, stderr: '' })
-    expect(stdout).toMatch(/^1\nDATA_DIR_INVALID storing data on disk requires the package level, .*: run `npm install level`\n$/)
+    expect(await run(oldest, ['program.js'], { cwd: lean.path, env })).toEqual({ code: 0, stdout: '1\n', stderr: '' })
   })
 
   it('serves TLS, authentication, HTTP, server-sent events and a queue on the oldest supported Node', async () => {

@@ -147,7 +147,7 @@ function createPool(): Workerpool.Pool {
     const main = load.resolve(`./thread-main.${url.endsWith('.ts') ? 'ts' : 'js'}`)
     // The session limits the number of threads. A limit here would make jobs wait for threads that are being terminated.
     const options = { workerType: 'thread', maxWorkers: Number.MAX_SAFE_INTEGER, workerTerminateTimeout: TERMINATE_WAIT_MS } as const
-    return (load(`./pool.${url.endsWith('.ts') ? 'ts' : 'cjs'}`) as typeof import('./pool.ts')).pool(main, options)
+    return (load('workerpool') as typeof Workerpool).pool(main, options)
   } catch (cause) {
     const message = 'cannot start handler threads without the files of the tidemark package; mark it as external in your bundler'
     throw new TidemarkError('USAGE', message, { cause })

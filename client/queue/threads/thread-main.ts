@@ -1,7 +1,7 @@
-/** The entry point of a handler thread. It is published without bundling, so it may import only `copies.ts` and `pool.ts`. */
+/** The entry point of a handler thread. It is published without bundling, so it may import only `copies.ts` and packages. */
 import { deserialize, serialize } from 'node:v8'
+import workerpool from 'workerpool'
 import { copyAsJson, copyError, type ErrorCopy, lostClassOf, type ValueCopy } from './copies.ts'
-import { worker } from './pool.ts'
 
 /** Values cross threads in the format of `node:v8`. Unlike `postMessage`, it preserves a `Buffer` and does not copy the memory around it. */
 export interface ThreadTask {
@@ -62,4 +62,4 @@ function resultEvent(value: unknown, isJson: boolean): ThreadEvent {
   }
 }
 
-worker({ run, hasHandler: async (url: string) => typeof (await handlerOf(url)) === 'function' })
+workerpool.worker({ run, hasHandler: async (url: string) => typeof (await handlerOf(url)) === 'function' })
