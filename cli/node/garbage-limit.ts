@@ -4,7 +4,8 @@
  * The byte budgets of a node count live buffers only. V8 collects concurrently, and on an overloaded machine it can fall hundreds of MiB
  * behind a burst of large records.
  */
-import { createRequire } from 'node:module'
+import v8 from 'node:v8'
+import vm from 'node:vm'
 import type { Timer, Timers } from '../../runtime/runtime.ts'
 
 const MIB = 1024 * 1024
@@ -29,28 +30,23 @@ export interface ProcessMemory {
   collect(): void
 }
 
-type Collect = (options: { readonly type: 'major'; readonly flavor: 'regular' | 'last-resort' }) => void
+let collector: (() => void) | undefined
 
-let collector: Collect | undefined
-
-/** Forces a full garbage collection. The `last-resort` flavor also returns unused heap pages to the operating system. */
-export function collectGarbage(flavor: 'regular' | 'last-resort'): void {
+/** Forces a full garbage collection. */
+export function collectGarbage(): void {
   if (collector === undefined) {
-    const require = createRequire(import.meta.url)
-    const v8 = require('node:v8') as typeof import('node:v8')
-    const vm = require('node:vm') as typeof import('node:vm')
     // V8 exposes `gc` only in contexts that are created while the flag is set.
     v8.setFlagsFromString('--expose-gc')
-    collector = vm.runInNewContext('gc') as Collect
+    collector = vm.runInNewContext('gc') as () => void
     v8.setFlagsFromString('--no-expose-gc')
   }
-  collector({ type: 'major', flavor })
+  collector()
 }
 
 const THIS_PROCESS: ProcessMemory = {
   residentBytes: () => process.memoryUsage.rss(),
   bufferBytes: () => process.memoryUsage().arrayBuffers,
-  collect: () => collectGarbage('regular'),
+  collect: collectGarbage,
 }
 
 export function limitGarbage(timers: Pick<Timers, 'after'>, memory: ProcessMemory = THIS_PROCESS): Timer {

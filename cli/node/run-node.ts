@@ -1,4 +1,5 @@
 /** Runs a node until it receives a signal or fails. */
+import { flushCompileCache } from 'node:module'
 import type { ConsoleFiles } from '../../broker/transport/node-network.ts'
 import type { LoadedConfig } from '../../broker/config/config.ts'
 import type { RunningNode } from '../../broker/node/server.ts'
@@ -10,7 +11,6 @@ import { limitGarbage } from './garbage-limit.ts'
 import { onInterrupt, type QuiesceStep, reportStage } from '../terminal/interrupts.ts'
 import { useNativeChecksumOnceNeeded } from './native-checksum.ts'
 import { retainTickObject } from './next-tick.ts'
-import { releaseMemoryWhenIdle } from './release-memory.ts'
 
 const TUNED_AFTER_MS = 100
 
@@ -50,10 +50,11 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
     process.on('message', ([step, graceMs]: [QuiesceStep, number]) => void node.quiesce(step, graceMs).then(() => reportStage(step)))
   reportStage('ready')
   await started(node)
+  // Node.js writes the compile cache when the process exits, but not if it is killed.
+  flushCompileCache()
   useNativeChecksumOnceNeeded()
   // Tune V8's garbage collection after a short delay, so that it does not slow down the first requests.
   const tuning = setTimeout(() => tuneBufferAccounting(config.machine.nodeCount), TUNED_AFTER_MS)
-  const housekeeping = releaseMemoryWhenIdle()
   const garbageLimit = limitGarbage(runtime.timers)
   const reason = await Promise.race([stopping.promise, node.failed])
   if (reason !== 'signal') {
@@ -62,7 +63,6 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
   }
   clearTimeout(tuning)
   garbageLimit.cancel()
-  housekeeping.cancel()
   await node.close()
 }
 

@@ -31,7 +31,7 @@ it('V8 accepts the flags for buffer accounting', async () => {
 it('V8 collects garbage on request', async () => {
   const code = `const buffer = new WeakRef(Buffer.alloc(1024))
     await new Promise(setImmediate)
-    subject.collectGarbage('regular')
+    subject.collectGarbage()
     process.stdout.write(typeof buffer.deref())`
   expect(await runWith('garbage-limit', code)).toEqual({ stdout: 'undefined', stderr: '' })
 })

@@ -12,20 +12,12 @@ import { finished, untilPrinted } from './support.ts'
 
 const PROGRAM = fileURLToPath(new URL('../../cli/tidemark.mjs', import.meta.url))
 
-/** Preloaded into the node process. Records the loaded modules, and reports when V8's new space has shrunk. */
+/** Preloaded into the node process. Records the loaded modules. */
 const WATCHER = `
 import { registerHooks } from 'node:module'
-import v8 from 'node:v8'
 const loaded = []
 registerHooks({ load(url, context, next) { loaded.push(url); return next(url, context) } })
 process.on('exit', () => console.error(JSON.stringify([...loaded, ...process.moduleLoadList])))
-const roomFor = (name) => v8.getHeapSpaceStatistics().find((space) => space.space_name === name).space_size
-let most = 0
-setInterval(() => {
-  const room = roomFor('new_space')
-  most = Math.max(most, room)
-  if (room * 4 <= most) console.error('room was given back')
-}, 50).unref()
 `
 
 let directory: string
@@ -87,8 +79,4 @@ it.each([
     else await (await new StompClient(`${scheme}://${address}`).connect()).call('DISCONNECT')
   })
   expect(['/transport/stomp/', '/node_modules/ws/'].map((part) => loaded.some((name) => name.includes(part)))).toEqual(expected)
-})
-
-it('releases the heap space used during startup once it is idle', async () => {
-  await untilPrinted(start(), /room was given back/)
 })
