@@ -1,6 +1,7 @@
 /** Fuzz target for gRPC server reflection requests, as sent by tools such as grpcurl. */
-import { Reflection } from '../../../broker/transport/grpc/services/reflection.ts'
+import { reflect } from '../../../broker/transport/grpc/services/reflection-service.ts'
 import { DESCRIPTORS } from '../../../protocol/gen/descriptors.ts'
+import { ServerReflectionRequest, ServerReflectionResponse } from '../../../protocol/gen/grpc/reflection/v1/reflection.ts'
 import { messageOf, sampleMessage, sampleMessages, type Vocabulary } from '../messages.ts'
 import { isProtobufError, isTypedError, type Target } from '../target.ts'
 
@@ -20,18 +21,19 @@ const WORDS: Vocabulary = {
   bytes: [],
 }
 
-const reflection = new Reflection()
+// The first request parses the descriptors, which must not count as the memory of an input.
+reflect({ host: '', messageRequest: undefined })
 
 export const reflectionTargets: readonly Target[] = [
   {
     name: 'reflection',
-    what: 'a server reflection request (Reflection.respond)',
+    what: 'a server reflection request (reflect)',
     seeds: (seed) => sampleMessages(REQUEST, seed, 60, WORDS),
     fresh: (chance) => sampleMessage(messageOf(REQUEST), chance, WORDS),
     // Allow extra memory, because a response may contain all protobuf descriptors.
     outputBytesMax: DESCRIPTORS.length,
     weight: 0.3,
     isTyped: (error) => isTypedError(error) || isProtobufError(error),
-    run: (input) => void reflection.respond(input),
+    run: (input) => void ServerReflectionResponse.encode(reflect(ServerReflectionRequest.decode(input))).finish(),
   },
 ]

@@ -1,44 +1,70 @@
 /**
- * gRPC server reflection, by which grpcurl and similar tools discover the API. The implementation is loaded on the first call to keep
- * startup fast, so the service is registered with raw bytes as its message type.
+ * gRPC server reflection, by which grpcurl and similar tools discover the API. `@grpc/reflection` is not used, because it would load
+ * protobufjs and a second copy of grpc-js into every node.
  */
-import type * as grpc from '@grpc/grpc-js'
-import { TidemarkError } from '../../../../protocol/errors.ts'
-import type { Reflection } from './reflection.ts'
-import { statusOf } from '../status.ts'
-
-const METHOD = 'ServerReflectionInfo'
+import * as grpc from '@grpc/grpc-js'
+import {
+  type ServerReflectionRequest as Request,
+  type ServerReflectionResponse as Response,
+  ServerReflectionService,
+} from '../../../../protocol/gen/grpc/reflection/v1/reflection.ts'
+import { NODE_SERVICES } from '../../../../protocol/gen/node-services.ts'
+import { ApiDescriptors } from '../../../../protocol/grpc/api-descriptors.ts'
+import { decodable } from '../requests.ts'
 
 /** Older tools support only `v1alpha`. Both versions use the same messages. */
 const VERSIONS = ['v1', 'v1alpha']
 
-type BytesCall = grpc.ServerDuplexStream<Buffer, Buffer>
+/** The services that are omitted from the service list: those that only nodes call, and reflection itself. */
+const HIDDEN: ReadonlySet<string> = new Set([
+  'grpc.reflection.v1.ServerReflection',
+  ...Object.keys(NODE_SERVICES).map((name) => `tidemark.v1.${name}`),
+])
+
+type MessageResponse = NonNullable<Response['messageResponse']>
 
 export function addReflection(server: Pick<grpc.Server, 'addService'>): void {
-  const bytes = (value: Buffer): Buffer => value
-  const codec = { requestSerialize: bytes, requestDeserialize: bytes, responseSerialize: bytes, responseDeserialize: bytes }
-  let loaded: Promise<Reflection> | undefined
-  const handle = (call: BytesCall): void => {
-    loaded ??= import('./reflection.ts').then((module) => new module.Reflection())
-    loaded.then(
-      (reflection) => serve(call, reflection),
-      (error: unknown) => call.emit('error', statusOf(error)),
-    )
-  }
   for (const version of VERSIONS) {
-    const path = `/grpc.reflection.${version}.ServerReflection/${METHOD}`
-    server.addService({ [METHOD]: { path, requestStream: true, responseStream: true, ...codec } }, { [METHOD]: handle })
+    const path = `/grpc.reflection.${version}.ServerReflection/ServerReflectionInfo`
+    server.addService(decodable({ serve: { ...ServerReflectionService.serverReflectionInfo, path } }), { serve })
   }
 }
 
-function serve(call: BytesCall, reflection: Reflection): void {
-  call.on('data', (request: Buffer) => {
-    try {
-      call.write(reflection.respond(request))
-    } catch (error) {
-      call.emit('error', statusOf(TidemarkError.from(error, 'INVALID_REQUEST')))
-    }
-  })
+function serve(call: grpc.ServerDuplexStream<Request, Response>): void {
+  call.on('data', (request: Request) => call.write(reflect(request)))
   call.on('end', () => call.end())
   call.on('error', () => {})
+}
+
+export function reflect(request: Request): Response {
+  return { validHost: request.host, originalRequest: request, messageResponse: responseTo(request.messageRequest) }
+}
+
+function responseTo(query: Request['messageRequest']): MessageResponse {
+  const descriptors = new ApiDescriptors()
+  switch (query?.$case) {
+    case 'listServices': {
+      const service = descriptors.services.filter((name) => !HIDDEN.has(name)).map((name) => ({ name }))
+      return { $case: 'listServicesResponse', value: { service } }
+    }
+    case 'fileByFilename':
+      return files(descriptors.fileNamed(query.value), `file ${query.value}`)
+    case 'fileContainingSymbol':
+      return files(descriptors.fileOfSymbol(query.value), `symbol ${query.value}`)
+    case 'fileContainingExtension':
+      return errorResponse(grpc.status.NOT_FOUND, `no extension of ${query.value.containingType} exists`)
+    case 'allExtensionNumbersOfType':
+      return { $case: 'allExtensionNumbersResponse', value: { baseTypeName: query.value, extensionNumber: [] } }
+    case undefined:
+      return errorResponse(grpc.status.INVALID_ARGUMENT, 'unsupported reflection request type')
+  }
+}
+
+function files(found: readonly Uint8Array[] | undefined, what: string): MessageResponse {
+  if (found === undefined) return errorResponse(grpcJs().status.NOT_FOUND, `unknown ${what}`)
+  return { $case: 'fileDescriptorResponse', value: { fileDescriptorProto: found.map((file) => Buffer.from(file)) } }
+}
+
+function errorResponse(errorCode: number, errorMessage: string): MessageResponse {
+  return { $case: 'errorResponse', value: { errorCode, errorMessage } }
 }
