@@ -61,7 +61,7 @@ function responseTo(query: Request['messageRequest']): MessageResponse {
 }
 
 function files(found: readonly Uint8Array[] | undefined, what: string): MessageResponse {
-  if (found === undefined) return errorResponse(grpcJs().status.NOT_FOUND, `unknown ${what}`)
+  if (found === undefined) return errorResponse(grpc.status.NOT_FOUND, `unknown ${what}`)
   return { $case: 'fileDescriptorResponse', value: { fileDescriptorProto: found.map((file) => Buffer.from(file)) } }
 }
 
