@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
-import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, sep } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { expect, it, onTestFinished } from 'vitest'
@@ -25,8 +25,13 @@ it('the examples of the documentation compile', () => {
   const directory = mkdtempSync(join(root, '.examples-'))
   try {
     for (const page of PAGES) {
-      for (const [index, code] of codeOf(page).entries())
-        writeFileSync(join(directory, `${page.replace(/\W/g, '-')}-${index}.ts`), `${code}\nexport {}\n`)
+      const folder = join(directory, page.replace(/\W/g, '-'))
+      mkdirSync(folder)
+      for (const [index, code] of codeOf(page).entries()) {
+        // The files of a tutorial import each other by the names in their first lines.
+        const name = /^\/\/ ([\w-]+\.ts)\n/.exec(code)?.[1] ?? `${index}.ts`
+        writeFileSync(join(folder, name), `${code}\nexport {}\n`, { flag: 'wx' })
+      }
     }
     const config = {
       extends: '../tsconfig.json',
@@ -38,7 +43,7 @@ it('the examples of the documentation compile', () => {
           'tidemark/testing': [join(root, 'testing/index.ts')],
         },
       },
-      include: ['*.ts', '../protocol/untyped-packages.d.ts'],
+      include: ['*/*.ts', '../protocol/untyped-packages.d.ts'],
     }
     writeFileSync(join(directory, 'tsconfig.json'), JSON.stringify(config))
     expect(compile(directory)).toBe('')
