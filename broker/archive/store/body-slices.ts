@@ -29,6 +29,14 @@ export function* slicesOf(parts: readonly Buffer[], isPaced?: IsPaced): Generato
   if (slice.length > 0) yield slice
 }
 
+/** Yields the content of an upload, at most one slice per turn of the event loop. */
+export async function* piecesOf(parts: readonly Buffer[], timers: Timers, isPaced?: IsPaced): AsyncGenerator<Buffer> {
+  for (const slice of slicesOf(parts, isPaced)) {
+    await (isPaced?.() === true ? sleep(PAUSE_MS, timers) : nextTurn(timers))
+    yield* slice
+  }
+}
+
 /** Hashes at most one slice per turn of the event loop, however many uploads run at once. */
 export class BodyHasher {
   readonly #timers: Timers

@@ -1,82 +1,94 @@
-/** Sends commands through the AWS SDK, and retries transient failures. */
-import type { S3Client as Sdk } from '@aws-sdk/client-s3'
-import { totalBytes } from '../../../protocol/bytes/buffers.ts'
+/** Sends commands through the AWS SDK. Two middlewares extend each attempt: one transfers the bodies, and one checks the response. */
+import { Readable } from 'node:stream'
+import type { $Command, S3ClientResolvedConfig, S3Client as Sdk, ServiceInputTypes, ServiceOutputTypes } from '@aws-sdk/client-s3'
+import { HttpRequest, type HttpResponse } from '@smithy/core/protocols'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { backoffMs, sleep } from '../../../protocol/retry.ts'
+import { invariant } from '../../../runtime/invariant.ts'
+import { untilAborted } from '../../../protocol/retry.ts'
 import { type AbortObserver, observeAbort, unobserveAbort } from '../../../runtime/abort.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
-import { HttpPool, type HttpRequest, type HttpResponse, type ResponseHead } from './http-pool.ts'
-import type { IsPaced } from './pacing.ts'
-import type { BodyReader } from './response-body.ts'
+import { Semaphore } from '../../../runtime/semaphore.ts'
+import { isSuccess, type ResponseHead, readBounded } from './response-body.ts'
 import { CredentialSource } from './s3-credentials.ts'
-import { type ErrorDocument, errorDocumentOf, isClockRejected, EXPIRED_TOKEN_CODES, networkError, responseError } from './s3-errors.ts'
-import { type Credentials, createSdk, type RequestHandler, requestHandlerOf, type SdkSettings, type SendOptions } from './s3-sdk.ts'
+import { type ErrorDocument, EXPIRED_TOKEN_CODES, errorDocumentOf, networkError, responseError } from './s3-errors.ts'
+import { createSdk, handlerOptions, proxyVariableOf, type SdkSettings, SOCKETS_MAX } from './s3-sdk.ts'
 
-/** The backoffs add up to less than a second, unless the store is throttling. Callers have their own retry loop for outages. */
-export const ATTEMPTS_MAX = 5
-/** No retry starts later than this after the first attempt, so a stalled request is retried only once. */
-const RETRY_WINDOW_MS = 45_000
-/** A larger body waits for `100 Continue`, so that a server which rejects the request does not reset the connection during the upload. */
-const IMMEDIATE_BODY_BYTES_MAX = 64 * 1024
-/** How long, and for how many objects, a signed download is reused for other ranges. S3 accepts a signature for 15 minutes. */
-const SIGNED_MS = 10_000
-const SIGNED_MAX = 256
+/** A listing of 1,000 percent-encoded keys of the maximum length has less than 4 MiB. */
+const DOCUMENT_BYTES_MAX = 16 * 1024 * 1024
 
-export interface S3Response<Output = unknown> extends HttpResponse {
-  readonly origin: string
-  /** Undefined if the SDK has rejected the response, or was not needed for a `range`. */
+export interface S3Response<Output = unknown> extends ResponseHead {
+  readonly body: Buffer
+  /** Undefined if the SDK has rejected the response. */
   readonly output: Output | undefined
   readonly document: ErrorDocument | undefined
 }
 
-export interface S3Request<T, Output = unknown> {
+/** Returns the result, or undefined if the response is an error. May throw a retriable error. */
+type Interpret<T, Output> = (response: S3Response<Output>) => { readonly result: T } | undefined
+
+export interface S3Request<T, Input extends ServiceInputTypes, Output extends ServiceOutputTypes> {
   /** The operation and its object, for error messages. */
   readonly description: string
-  readonly command: (sdk: Sdk, options: SendOptions) => Promise<Output>
-  /** The Range header of a download. It is not signed, so that all chunks of an object need the SDK's millisecond of CPU time only once. */
+  readonly command: $Command<Input, Output, S3ClientResolvedConfig, ServiceInputTypes, ServiceOutputTypes>
+  /** The Range header of a download. */
   readonly range?: string | undefined
-  /** The content of an upload. It bypasses the SDK, so that it is not copied. */
-  readonly body?: readonly Buffer[]
-  readonly isPaced?: IsPaced | undefined
+  /** Yields the content of an upload, again for each attempt. The SDK does not retry a command that has a stream as its input. */
+  readonly content?: () => AsyncIterable<Buffer>
   /** Reads the body of a successful response as object data. Without it, the body is read as an XML document. */
-  readonly readerFor?: (head: ResponseHead, origin: string) => BodyReader
-  /** Returns the result, or undefined if the response is an error. May throw a retriable error. */
-  readonly interpret: (response: S3Response<Output>) => { readonly result: T } | undefined
+  readonly read?: (head: ResponseHead, body: AsyncIterable<Buffer>) => Promise<Buffer>
+  readonly interpret: Interpret<T, Output>
+}
+
+type Transfer = Pick<S3Request<unknown, ServiceInputTypes, ServiceOutputTypes>, 'range' | 'content' | 'read'>
+type Send = (request: HttpRequest) => Promise<{ readonly response: unknown }>
+
+interface Received extends ResponseHead {
+  readonly body: Buffer
+  readonly raw: HttpResponse
 }
 
 export class S3Client {
-  readonly #settings: SdkSettings
+  readonly #region: string
   readonly #runtime: Runtime
-  readonly #pool: HttpPool
-  readonly #handler: RequestHandler
-  readonly #source: CredentialSource
-  /** An SDK client keeps credentials that the store has rejected, so each set of credentials gets its own. */
-  readonly #sdks = new WeakMap<Credentials, Sdk>()
-  /** Recent requests with a range, by their description. */
-  readonly #signed = new Map<string, { readonly signed: HttpRequest; readonly credentials: Credentials; readonly untilMs: number }>()
+  readonly #sdk: Sdk
+  readonly #credentials: CredentialSource
+  /** The SDK's connection timeout would include the wait for a free socket, and `maxSockets` does not count a proxy's pending tunnels. */
+  readonly #sockets = new Semaphore(SOCKETS_MAX)
   readonly #closed = new AbortController()
-  #supportsContinue = true
 
   constructor(settings: SdkSettings, runtime: Runtime) {
-    this.#settings = settings
+    const handler = handlerOptions(runtime)
+    this.#region = settings.region
     this.#runtime = runtime
-    this.#pool = new HttpPool(runtime)
-    this.#handler = requestHandlerOf(this.#pool, this.#closed.signal)
-    this.#source = new CredentialSource(settings, this.#handler, runtime)
+    this.#credentials = new CredentialSource(settings, handler, runtime)
+    this.#sdk = createSdk(settings, () => this.#credentials.load(this.#closed.signal), handler)
   }
 
-  async send<T, Output>(request: S3Request<T, Output>, signal: AbortSignal): Promise<T> {
+  /** False if the environment or the profile turns optional checksums off. */
+  async sendsChecksums(): Promise<boolean> {
+    return (await this.#sdk.config.requestChecksumCalculation()) !== 'WHEN_REQUIRED'
+  }
+
+  async send<T, Input extends ServiceInputTypes, Output extends ServiceOutputTypes>(
+    request: S3Request<T, Input, Output>,
+    signal: AbortSignal,
+  ): Promise<T> {
     const parents = [signal, this.#closed.signal]
     for (const parent of parents) parent.throwIfAborted()
     // `linkAbort` would add one listener per request to these long-lived signals.
     const linked = new AbortController()
     const observer: AbortObserver = { onAbort: (parent) => linked.abort(parent.reason) }
     for (const parent of parents) observeAbort(parent, observer)
+    const result = this.#sockets
+      .acquire()
+      .then(() => this.#run(request, linked.signal))
+      .finally(() => this.#sockets.release())
     try {
-      return await this.#sendWithRetries(request, linked.signal)
+      return await untilAborted(result, linked.signal)
     } catch (caught) {
       linked.signal.throwIfAborted()
-      const { code, message, cause, retryAfterMs } = TidemarkError.from(caught)
+      const { code, message, cause, retryAfterMs } =
+        TidemarkError.is(caught) && caught.code !== 'INVALID_CONFIG' ? caught : buildError(caught)
       throw new TidemarkError(code, `${request.description}: ${message}`, { cause, retryAfterMs })
     } finally {
       for (const parent of parents) unobserveAbort(parent, observer)
@@ -85,100 +97,97 @@ export class S3Client {
 
   close(): void {
     this.#closed.abort(new TidemarkError('ARCHIVE_UNAVAILABLE', 'the object store is closed'))
-    this.#pool.close()
+    this.#sdk.destroy()
   }
 
-  async #sendWithRetries<T, Output>(request: S3Request<T, Output>, signal: AbortSignal): Promise<T> {
-    const { clock, random, timers } = this.#runtime
-    const deadlineMs = clock.monotonic() + RETRY_WINDOW_MS
-    for (let attempt = 1; ; attempt++) {
-      try {
-        return await this.#attempt(request, attempt, signal)
-      } catch (caught) {
-        const error = TidemarkError.from(caught)
-        const waitMs = backoffMs(attempt, random, error.retryAfterMs)
-        if (!error.retriable || attempt === ATTEMPTS_MAX || clock.monotonic() + waitMs > deadlineMs) throw error
-        await sleep(waitMs, timers, signal)
-      }
-    }
-  }
-
-  async #attempt<T, Output>(request: S3Request<T, Output>, attempt: number, signal: AbortSignal): Promise<T> {
-    const credentials = await this.#source.credentials(signal)
-    const response = await this.#exchange(request, credentials, signal)
-    const outcome = request.interpret(response)
-    if (outcome !== undefined) return outcome.result
-    const { origin, document } = response
-    const secrets = [credentials.sessionToken, credentials.secretAccessKey, credentials.accessKeyId]
-    const context = { origin, region: this.#settings.region, nowMs: this.#runtime.clock.now(), secrets }
-    const error = responseError(response, document, context)
-    const isExpired = EXPIRED_TOKEN_CODES.has(document?.code)
-    // The SDK has taken the store's time from the response, and signs with it from now on. New credentials would get a new SDK client.
-    const isSkewed = attempt === 1 && isClockRejected(response, document, context.nowMs)
-    if (isSkewed) this.#signed.clear()
-    else if (isExpired || document?.code === 'InvalidToken' || response.status === 403) this.#source.forgetCredentials()
-    if (response.status === 417) this.#supportsContinue = false
-    // The next attempt differs in these cases, so it may succeed.
-    if ((isExpired || isSkewed || response.status === 417) && attempt < ATTEMPTS_MAX)
-      throw new TidemarkError(error.code, error.message, { retriable: true })
-    throw error
-  }
-
-  /** Returns the response even if it is an error. */
-  async #exchange<Output>(request: S3Request<unknown, Output>, credentials: Credentials, signal: AbortSignal): Promise<S3Response<Output>> {
-    const sdk = this.#sdks.get(credentials) ?? createSdk(this.#settings, credentials, this.#handler)
-    this.#sdks.set(credentials, sdk)
-    let sent: { readonly origin: string; readonly response: Promise<HttpResponse> } | undefined
-    const nowMs = this.#runtime.clock.monotonic()
-    const known = request.range === undefined ? undefined : this.#signed.get(request.description)
-    if (known?.credentials === credentials && nowMs < known.untilMs) {
-      sent = { origin: known.signed.origin, response: this.#transfer(request, known.signed, signal) }
-      const response = await sent.response
-      // The SDK decodes an error below, without another request.
-      if (isSuccess(response)) return { ...response, origin: sent.origin, output: undefined, document: undefined }
-    }
-    const transfer = (signed: HttpRequest): Promise<HttpResponse> => {
-      if (this.#signed.size >= SIGNED_MAX) this.#signed.clear()
-      if (request.range !== undefined) this.#signed.set(request.description, { signed, credentials, untilMs: nowMs + SIGNED_MS })
-      sent ??= { origin: signed.origin, response: this.#transfer(request, signed, signal) }
-      return sent.response
-    }
-    const { output, error } = await request.command(sdk, { abortSignal: signal, transfer }).then(
-      (result) => ({ output: result, error: undefined }),
-      (caught: unknown) => ({ output: undefined, error: caught }),
+  async #run<T, Input extends ServiceInputTypes, Output extends ServiceOutputTypes>(
+    request: S3Request<T, Input, Output>,
+    abortSignal: AbortSignal,
+  ): Promise<T> {
+    abortSignal.throwIfAborted()
+    const { command } = request
+    let received: Received | undefined
+    let outcome: { readonly result: T } | undefined
+    // The SDK's decoder runs between these two middlewares, and its retries around them.
+    command.middlewareStack.add(
+      (next) => async (args) => {
+        received = await this.#transfer(request, args.request as HttpRequest, (sent) => next({ ...args, request: sent }))
+        return { response: { ...received.raw, body: Readable.from([received.body]) } }
+      },
+      { step: 'deserialize', priority: 'low' },
     )
-    if (sent === undefined)
-      throw new TidemarkError(
-        'ARCHIVE_MISCONFIGURED',
-        `cannot build the request (${TidemarkError.from(error).message}); check AWS_ENDPOINT_URL, the other AWS_ variables and the profile`,
-      )
-    return { ...(await sent.response), origin: sent.origin, output, document: errorDocumentOf(error) }
+    command.middlewareStack.add(
+      (next) => async (args) => {
+        received = undefined
+        const { output, error } = await next(args).then(
+          (decoded) => ({ output: decoded.output, error: undefined }),
+          (caught: unknown) => ({ output: undefined, error: caught }),
+        )
+        const transferred = received as Received | undefined
+        if (transferred === undefined) throw forSdk(TidemarkError.from(error))
+        try {
+          outcome = this.#check(
+            request.interpret,
+            { ...transferred, output, document: errorDocumentOf(error) },
+            args.request as HttpRequest,
+          )
+        } catch (failure) {
+          throw forSdk(TidemarkError.from(failure), transferred.raw)
+        }
+        return { response: transferred.raw, output: output ?? ({ $metadata: {} } as Output) }
+      },
+      { step: 'deserialize', priority: 'high' },
+    )
+    await this.#sdk.send(command, { abortSignal })
+    invariant(outcome !== undefined, 'the SDK succeeded without a response')
+    return outcome.result
   }
 
-  async #transfer(
-    request: Pick<S3Request<unknown>, 'body' | 'isPaced' | 'range' | 'readerFor'>,
-    signed: HttpRequest,
-    signal: AbortSignal,
-  ): Promise<HttpResponse> {
-    const { body = signed.body, isPaced } = request
+  /** Sends a signed request, and reads the whole response. The SDK would not limit its size, or retry a download that is cut off. */
+  async #transfer({ range, content, read }: Transfer, request: HttpRequest, send: Send): Promise<Received> {
+    const origin = `${request.protocol}//${request.hostname}${request.port === undefined ? '' : `:${request.port}`}`
+    const upload = content && Readable.from(content())
     // Proxies may rewrite the headers that are added here, so they are not signed.
-    const headers = {
-      ...signed.headers,
-      'accept-encoding': 'identity',
-      ...(request.range !== undefined && { range: request.range }),
-      ...(signed.method === 'PUT' && { 'content-length': String(totalBytes(body)) }),
-      ...(totalBytes(body) > IMMEDIATE_BODY_BYTES_MAX && this.#supportsContinue && { expect: '100-continue' }),
-    }
-    const readerFor = (head: ResponseHead): BodyReader =>
-      request.readerFor !== undefined && isSuccess(head) ? request.readerFor(head, signed.origin) : signed.readerFor(head)
+    const headers = { ...request.headers, 'accept-encoding': 'identity', ...(range !== undefined && { range }) }
+    let download: Readable | undefined
     try {
-      return await this.#pool.send({ ...signed, headers, body, isPaced, readerFor }, signal)
+      const raw = (await send(new HttpRequest({ ...request, headers, body: upload ?? request.body }))).response as HttpResponse
+      download = raw.body as Readable
+      const head = { origin, status: raw.statusCode, headers: raw.headers }
+      const body = await (read !== undefined && isSuccess(head) ? read(head, download) : readBounded(download, DOCUMENT_BYTES_MAX))
+      return { ...head, body, raw }
     } catch (error) {
-      throw networkError(error, signed.origin, this.#pool.proxyVariableOf(signed.origin))
+      throw networkError(error, origin, proxyVariableOf(request.protocol, this.#runtime))
+    } finally {
+      // This closes the connection only if a body is unfinished.
+      upload?.destroy()
+      download?.destroy()
     }
+  }
+
+  /** Returns the result of a response, or throws its error. */
+  #check<T, Output>(interpret: Interpret<T, Output>, response: S3Response<Output>, { headers }: HttpRequest): { readonly result: T } {
+    const outcome = interpret(response)
+    if (outcome !== undefined) return outcome
+    const { status, document } = response
+    const isExpired = EXPIRED_TOKEN_CODES.has(document?.code)
+    if (isExpired || document?.code === 'InvalidToken' || status === 403) this.#credentials.forget()
+    const secrets = [headers['x-amz-security-token'], /Credential=([^/]+)/.exec(headers['authorization'] ?? '')?.[1]]
+    const error = responseError(response, document, { region: this.#region, nowMs: this.#runtime.clock.now(), secrets })
+    // The next attempt loads new credentials, so it may succeed.
+    throw isExpired ? new TidemarkError(error.code, error.message, { retriable: true }) : error
   }
 }
 
-export function isSuccess({ status }: ResponseHead): boolean {
-  return status >= 200 && status < 300
+/** Adds the fields from which the SDK decides on a retry, and reads Retry-After and the store's time. */
+function forSdk(error: TidemarkError, $response?: HttpResponse): TidemarkError {
+  const $retryable = error.retriable ? { throttling: error.retryAfterMs !== undefined } : undefined
+  return Object.assign(error, { $retryable, $response, $metadata: {} })
+}
+
+function buildError(error: unknown): TidemarkError {
+  return new TidemarkError(
+    'ARCHIVE_MISCONFIGURED',
+    `cannot build the request (${TidemarkError.from(error).message}); check AWS_ENDPOINT_URL, the other AWS_ variables and the profile`,
+  )
 }

@@ -6,7 +6,7 @@ import { untilAborted } from '../../../protocol/retry.ts'
 import { isError } from '../../../runtime/identity.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
 import { parseArchiveRegion } from '../../config/archive-url.ts'
-import type { Credentials, RequestHandler, SdkSettings } from './s3-sdk.ts'
+import type { Credentials, HandlerOptions, SdkSettings } from './s3-sdk.ts'
 
 type CredentialProvider = ReturnType<typeof defaultProvider>
 
@@ -27,12 +27,12 @@ export async function resolveRegion(configured: string | undefined): Promise<str
 }
 
 export class CredentialSource {
-  readonly #clientConfig: { readonly requestHandler: RequestHandler; readonly region?: string }
+  readonly #clientConfig: { readonly requestHandler: HandlerOptions; readonly region?: string }
   readonly #runtime: Runtime
   #provider: CredentialProvider | undefined
 
   /** `requestHandler` carries the requests to the Security Token Service and to single sign-on, which may need the proxy too. */
-  constructor({ endpoint, region }: SdkSettings, requestHandler: RequestHandler, runtime: Runtime) {
+  constructor({ endpoint, region }: SdkSettings, requestHandler: HandlerOptions, runtime: Runtime) {
     // The region of another store, such as `auto`, has no AWS Security Token Service.
     const isAmazon = endpoint === undefined && /^([a-z]+-){2,}\d+$/.test(region)
     this.#clientConfig = { requestHandler, ...(isAmazon && { region }) }
@@ -40,11 +40,11 @@ export class CredentialSource {
   }
 
   /** Returns the current credentials. The provider caches them, and refreshes temporary ones before they expire. */
-  async credentials(signal: AbortSignal): Promise<Credentials> {
+  async load(signal: AbortSignal): Promise<Credentials> {
     this.#provider ??= this.#createProvider()
     const timeout = Promise.withResolvers<never>()
     const timer = this.#runtime.timers.after(CREDENTIALS_TIMEOUT_MS, () => {
-      this.forgetCredentials()
+      this.forget()
       timeout.reject(
         new TidemarkError('ARCHIVE_UNAVAILABLE', `the credential source did not respond in ${CREDENTIALS_TIMEOUT_MS / 1000} s`),
       )
@@ -59,7 +59,7 @@ export class CredentialSource {
   }
 
   /** Makes the next request load the credentials again, because they may have been rotated. */
-  forgetCredentials(): void {
+  forget(): void {
     this.#provider = undefined
   }
 

@@ -1,23 +1,24 @@
 /** Builds GetObject requests, and verifies that a response contains exactly the requested bytes. */
-import { GetObjectCommand } from '@aws-sdk/client-s3'
+import { GetObjectCommand, type GetObjectCommandInput, type GetObjectCommandOutput } from '@aws-sdk/client-s3'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { ResponseHead } from './http-pool.ts'
 import type { ByteRange } from './object-store.ts'
-import { type BodyReader, boundedReader, rangeReader } from './response-body.ts'
-import { isSuccess, type S3Request, type S3Response } from './s3-client.ts'
+import { isSuccess, type ResponseHead, readBounded, readRange } from './response-body.ts'
+import type { S3Request, S3Response } from './s3-client.ts'
 import { notS3 } from './s3-errors.ts'
 import { checkSize, OBJECT_BYTES_MAX, truncatedObject } from './store-rules.ts'
 
-/** The request's result is undefined if the object does not exist. `range` must not be empty. */
-export function getObject(bucket: string, key: string, range: ByteRange | undefined): S3Request<Buffer | undefined> {
-  const url = `s3://${bucket}/${key}`
+/** The result is undefined if the object does not exist. */
+type Download = S3Request<Buffer | undefined, GetObjectCommandInput, GetObjectCommandOutput>
+
+/** `range` must not be empty. */
+export function getObject(bucket: string, key: string, range: ByteRange | undefined): Download {
   return {
-    description: `GetObject ${url}`,
-    command: (sdk, options) => sdk.send(new GetObjectCommand({ Bucket: bucket, Key: key }), options),
+    description: `GetObject s3://${bucket}/${key}`,
+    command: new GetObjectCommand({ Bucket: bucket, Key: key }),
     range: range && `bytes=${range.start}-${range.start + range.length - 1}`,
-    readerFor(head, origin) {
-      if (head.headers['content-type']?.startsWith('text/html') === true) throw notS3(origin, 'it returned a web page')
-      return range === undefined ? wholeObjectReader(head) : partReader(head, range)
+    read(head, body) {
+      if (head.headers['content-type']?.startsWith('text/html') === true) throw notS3(head.origin, 'it returned a web page')
+      return range === undefined ? readWholeObject(head, body) : readPart(head, body, range)
     },
     interpret(response) {
       if (response.status === 416 && range !== undefined) throw truncatedObject('the object', range, objectSize(response))
@@ -36,22 +37,22 @@ export function isMissingKey({ status, document }: S3Response): boolean {
   return status === 404 && document?.code === 'NoSuchKey'
 }
 
-function wholeObjectReader(head: ResponseHead): BodyReader {
+function readWholeObject(head: ResponseHead, body: AsyncIterable<Buffer>): Promise<Buffer> {
   if (head.status !== 200) throw invalidResponse(`has the status ${head.status} instead of 200`)
   if (!isDelimited(head)) throw invalidResponse('has no Content-Length, so truncation could not be detected')
   const length = objectSize(head)
-  if (length === undefined) return boundedReader(OBJECT_BYTES_MAX)
+  if (length === undefined) return readBounded(body, OBJECT_BYTES_MAX)
   checkSize('the object', length)
-  return rangeReader({ start: 0, length })
+  return readRange(body, { start: 0, length })
 }
 
-function partReader(head: ResponseHead, range: ByteRange): BodyReader {
+function readPart(head: ResponseHead, body: AsyncIterable<Buffer>, range: ByteRange): Promise<Buffer> {
   const sizeBytes = objectSize(head)
   if (sizeBytes !== undefined && sizeBytes < range.start + range.length) throw truncatedObject('the object', range, sizeBytes)
   // A server that ignores the Range header sends the whole object.
-  if (head.status === 200) return rangeReader(range)
+  if (head.status === 200) return readRange(body, range)
   if (head.headers['content-range']?.startsWith(`bytes ${range.start}-`) !== true) throw invalidResponse('has a different range')
-  return rangeReader({ start: 0, length: range.length })
+  return readRange(body, { start: 0, length: range.length })
 }
 
 /** The size of the whole object, if the response states it. */

@@ -1,7 +1,7 @@
 /** Translates S3 error responses and network failures into errors that name the cause and the remedy. Transient ones are retriable. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isError } from '../../../runtime/identity.ts'
-import type { HttpResponse } from './http-pool.ts'
+import type { ResponseHead } from './response-body.ts'
 
 const THROTTLING_CODES = new Set([
   'SlowDown',
@@ -61,14 +61,13 @@ export function errorDocumentOf(error: unknown): ErrorDocument | undefined {
 }
 
 export interface RequestContext {
-  readonly origin: string
   readonly region: string
   readonly nowMs: number
   /** Values to remove from the server's text. */
   readonly secrets: readonly (string | undefined)[]
 }
 
-export function responseError(response: HttpResponse, document: ErrorDocument | undefined, context: RequestContext): TidemarkError {
+export function responseError(response: ResponseHead, document: ErrorDocument | undefined, context: RequestContext): TidemarkError {
   const { status, headers } = response
   const code = document?.code ?? ''
   const details = sanitize([`HTTP ${status}`, code, document?.message].filter(Boolean).join(', '), context.secrets)
@@ -77,22 +76,22 @@ export function responseError(response: HttpResponse, document: ErrorDocument | 
     return new TidemarkError('ARCHIVE_UNAVAILABLE', `the store is throttling requests (${details})`, { retryAfterMs })
   }
   if ((status >= 500 && status !== 501) || status === 408 || TRANSIENT_CODES.has(code))
-    return new TidemarkError('ARCHIVE_UNAVAILABLE', `the store at ${context.origin} failed (${details})`)
+    return new TidemarkError('ARCHIVE_UNAVAILABLE', `the store at ${response.origin} failed (${details})`)
   const explanation = explain(response, document, context)
-  if (explanation === undefined && document === undefined) return notS3(context.origin, details)
+  if (explanation === undefined && document === undefined) return notS3(response.origin, details)
   return new TidemarkError('ARCHIVE_MISCONFIGURED', `${explanation ?? 'the store rejected the request'} (${details})`)
 }
 
-/** Whether the store may have rejected the time of the signature. The response to a HEAD request has no error code. */
-export function isClockRejected(response: HttpResponse, document: ErrorDocument | undefined, nowMs: number): boolean {
+/** Whether the store may have rejected the time of the signature. */
+function isClockRejected(response: ResponseHead, document: ErrorDocument | undefined, nowMs: number): boolean {
   return document?.code === 'RequestTimeTooSkewed' || (response.status === 403 && skewOf(response, nowMs) > CLOCK_SKEW_MAX_MS)
 }
 
-function skewOf({ headers }: HttpResponse, nowMs: number): number {
+function skewOf({ headers }: ResponseHead, nowMs: number): number {
   return Math.abs(Date.parse(headers.date ?? '') - nowMs)
 }
 
-function explain(response: HttpResponse, document: ErrorDocument | undefined, context: RequestContext): string | undefined {
+function explain(response: ResponseHead, document: ErrorDocument | undefined, context: RequestContext): string | undefined {
   const { status, headers } = response
   const region = String(headers['x-amz-bucket-region'] ?? document?.region ?? context.region)
   if (region !== context.region && /^[\w-]{1,63}$/.test(region) && (status === 301 || status === 307 || status === 400))

@@ -1,19 +1,19 @@
-/**
- * Configures the AWS SDK, which addresses, encodes and signs requests and decodes responses.
- *
- * It sends them through `HttpPool`. The SDK's own handler does not wait for `100 Continue` on pooled or proxied connections, and does not
- * limit the size of a response.
- */
-import { Readable } from 'node:stream'
+/** Configures the AWS SDK, which addresses, signs, sends and retries requests, and decodes responses. */
+import http from 'node:http'
+import https from 'node:https'
 import { S3Client as Sdk } from '@aws-sdk/client-s3'
-import { buildQueryString, HttpRequest as SdkRequest, HttpResponse as SdkResponse } from '@smithy/core/protocols'
+import { HttpRequest } from '@smithy/core/protocols'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { Runtime } from '../../../runtime/runtime.ts'
 import { parseArchiveEndpoint } from '../../config/archive-url.ts'
-import type { HttpPool, HttpRequest, HttpResponse } from './http-pool.ts'
 import type { StoreOptions } from './object-store.ts'
-import { type BodyReader, boundedReader } from './response-body.ts'
 
-/** A listing of 1,000 percent-encoded keys of the maximum length has less than 4 MiB. */
-const DOCUMENT_BYTES_MAX = 16 * 1024 * 1024
+export const SOCKETS_MAX = 64
+const CONNECT_TIMEOUT_MS = 10_000
+/** A transfer times out only if it makes no progress for this long. */
+const STALL_TIMEOUT_MS = 30_000
+/** Amazon S3 closes idle connections after about 20 s. Closing them earlier avoids sending a request on one that is being closed. */
+const IDLE_SOCKET_MS = 15_000
 
 export type Credentials = Awaited<ReturnType<Sdk['config']['credentials']>>
 
@@ -21,49 +21,50 @@ export interface SdkSettings extends Pick<StoreOptions, 'endpoint' | 'addressing
   readonly region: string
 }
 
-/** The options of one command, which the SDK forwards to the request handler. */
-export interface SendOptions {
-  readonly abortSignal?: AbortSignal
-  /** Sends the signed request instead of the handler, to add an object's content or to read it. */
-  readonly transfer?: (request: HttpRequest) => Promise<HttpResponse>
+export interface HandlerOptions {
+  readonly httpAgent: http.Agent
+  readonly httpsAgent: https.Agent
+  readonly connectionTimeout: number
+  readonly socketTimeout: number
 }
 
-export type RequestHandler = {
-  handle(
-    request: SdkRequest,
-    options?: Pick<SendOptions, 'transfer'> & { readonly abortSignal?: unknown },
-  ): Promise<{ response: SdkResponse }>
-}
-
-export function requestHandlerOf(pool: HttpPool, closed: AbortSignal): RequestHandler {
+/** The options of the SDK's request handler. */
+export function handlerOptions(runtime: Runtime): HandlerOptions {
+  const pool = { keepAlive: true, maxSockets: SOCKETS_MAX, timeout: IDLE_SOCKET_MS }
   return {
-    async handle({ protocol, hostname, port, method, path, query, headers, body }, options) {
-      const request: HttpRequest = {
-        origin: `${protocol}//${hostname}${port === undefined ? '' : `:${port}`}`,
-        method,
-        path: [path, buildQueryString(query)].filter(Boolean).join('?'),
-        headers,
-        body: body ? [Buffer.from(body as string | Uint8Array)] : [],
-        readerFor: (): BodyReader => boundedReader(DOCUMENT_BYTES_MAX),
-      }
-      const response = await (options?.transfer?.(request) ?? pool.send(request, closed))
-      const fields = Object.fromEntries(Object.entries(response.headers).map(([name, value]) => [name, String(value)]))
-      return { response: new SdkResponse({ statusCode: response.status, headers: fields, body: Readable.from([response.body]) }) }
-    },
+    httpAgent: new http.Agent({ ...pool, proxyEnv: proxyEnvOf('http:', runtime) }),
+    httpsAgent: new https.Agent({ ...pool, proxyEnv: proxyEnvOf('https:', runtime) }),
+    connectionTimeout: CONNECT_TIMEOUT_MS,
+    socketTimeout: STALL_TIMEOUT_MS,
   }
 }
 
-export function createSdk({ endpoint, region, addressing }: SdkSettings, credentials: Credentials, requestHandler: RequestHandler): Sdk {
+/** The name of the environment variable that sets a proxy for `protocol`, if any does. */
+export function proxyVariableOf(protocol: string, { environmentVariable }: Runtime): string | undefined {
+  const name = protocol === 'https:' ? 'https_proxy' : 'http_proxy'
+  return [name, name.toUpperCase()].find((one) => environmentVariable?.(one) !== undefined)
+}
+
+/** Node.js would ignore a proxy without a scheme, which the AWS CLI accepts, and would quote a malformed URL with its password. */
+function proxyEnvOf(protocol: string, runtime: Runtime): http.ProxyEnv | undefined {
+  const name = proxyVariableOf(protocol, runtime)
+  if (name === undefined) return undefined
+  const text = runtime.environmentVariable?.(name) ?? ''
+  const url = URL.parse(text.includes('://') ? text : `http://${text}`)
+  if (url === null) throw new TidemarkError('ARCHIVE_MISCONFIGURED', `${name} must be a URL such as http://proxy.example.com:3128`)
+  return { [name]: url.href, no_proxy: runtime.environmentVariable?.('no_proxy') ?? runtime.environmentVariable?.('NO_PROXY') }
+}
+
+export function createSdk(settings: SdkSettings, credentials: () => Promise<Credentials>, requestHandler: HandlerOptions): Sdk {
+  const { endpoint, region, addressing } = settings
   const sdk = new Sdk({
     ...(endpoint !== undefined && { endpoint, useFipsEndpoint: false, useDualstackEndpoint: false }),
     // The SDK accepts only DNS labels, but compatible servers allow underscores. The signature gets the real name below.
     region: region.replaceAll('_', 'x'),
-    credentials,
+    // Without the flag, the SDK would add a second cache, which keeps credentials that the store has rejected.
+    credentials: Object.assign(credentials, { memoized: true }),
     requestHandler,
     customUserAgent: 'tidemark',
-    // `S3Client` retries, because it also repeats requests whose response the SDK accepts.
-    maxAttempts: 1,
-    retryMode: 'standard',
     // The archive's objects have their own checksums.
     responseChecksumValidation: 'WHEN_REQUIRED',
   })
@@ -84,7 +85,7 @@ export function createSdk({ endpoint, region, addressing }: SdkSettings, credent
 export function signPayload(sha256: string) {
   return <Arguments extends { request: unknown }, Result>(next: (args: Arguments) => Result) =>
     (args: Arguments): Result => {
-      if (SdkRequest.isInstance(args.request)) args.request.headers['x-amz-content-sha256'] = sha256
+      if (HttpRequest.isInstance(args.request)) args.request.headers['x-amz-content-sha256'] = sha256
       return next(args)
     }
 }

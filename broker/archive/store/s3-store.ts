@@ -12,12 +12,13 @@ import {
 import { extendedEncodeURIComponent } from '@smithy/core/protocols'
 import { totalBytes } from '../../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { Runtime } from '../../../runtime/runtime.ts'
+import type { Runtime, Timers } from '../../../runtime/runtime.ts'
 import { parseArchiveEndpoint, type S3Location } from '../../config/archive-url.ts'
-import { BodyHasher } from './body-slices.ts'
+import { BodyHasher, piecesOf } from './body-slices.ts'
 import type { ByteRange, ObjectInfo, ObjectStore, StoreOptions } from './object-store.ts'
 import type { IsPaced } from './pacing.ts'
-import { isSuccess, S3Client, type S3Request } from './s3-client.ts'
+import { isSuccess } from './response-body.ts'
+import { S3Client, type S3Response } from './s3-client.ts'
 import { getObject, isMissingKey } from './s3-download.ts'
 import { isAmbiguous, notS3 } from './s3-errors.ts'
 import { resolveRegion } from './s3-credentials.ts'
@@ -26,6 +27,7 @@ import { signPayload } from './s3-sdk.ts'
 import { checkFolder, checkKey, checkRange, checkSize, copyThroughMemory, isValidKey } from './store-rules.ts'
 
 type Query = Pick<ListObjectsV2Request, 'Delimiter' | 'ContinuationToken' | 'StartAfter'>
+type CopyOutcome = 'copied' | 'missing' | 'unsupported'
 
 const NO_BYTES: ByteRange = { start: 0, length: 0 }
 
@@ -40,6 +42,7 @@ class S3Store implements ObjectStore {
   readonly #prefix: string
   readonly #endpoint: string | undefined
   readonly #client: S3Client
+  readonly #timers: Timers
   readonly #hasher: BodyHasher
   /** The attributes of new objects. A copy does not inherit them from its source. */
   readonly #attributes: Pick<PutObjectRequest, 'ServerSideEncryption' | 'SSEKMSKeyId' | 'StorageClass'>
@@ -51,6 +54,7 @@ class S3Store implements ObjectStore {
     this.#prefix = location.prefix
     this.#endpoint = endpoint
     this.#client = new S3Client(options, runtime)
+    this.#timers = runtime.timers
     this.#hasher = new BodyHasher(runtime.timers)
     this.#attributes = {
       ...(kmsKey !== '' && { ServerSideEncryption: 'aws:kms', SSEKMSKeyId: kmsKey }),
@@ -66,18 +70,15 @@ class S3Store implements ObjectStore {
     const input = { ...this.#target(key), ...this.#attributes, ContentType: 'application/octet-stream', ContentLength: totalBytes(parts) }
     // Object Lock requires a checksum. SHA-256 costs nothing, because the signature needs it too.
     const checksum = { ChecksumAlgorithm: 'SHA256', ChecksumSHA256: Buffer.from(sha256, 'hex').toString('base64') } as const
-    const request: S3Request<void> = {
+    const command = new PutObjectCommand({ ...input, ...((await this.#client.sendsChecksums()) && checksum) })
+    command.middlewareStack.add(signPayload(sha256), { step: 'build' })
+    const request = {
       description: `PutObject ${this.url}/${key}`,
-      async command(sdk, options) {
-        const hasChecksum = (await sdk.config.requestChecksumCalculation()) !== 'WHEN_REQUIRED'
-        const command = new PutObjectCommand({ ...input, ...(hasChecksum && checksum) })
-        command.middlewareStack.add(signPayload(sha256), { step: 'build' })
-        return sdk.send(command, options)
-      },
-      body: parts,
-      isPaced,
+      command,
+      content: () => piecesOf(parts, this.#timers, isPaced),
       // A server that responds 200 to every request must not be mistaken for one that has stored the object.
-      interpret: (response) => (isSuccess(response) && response.headers.etag !== undefined ? { result: undefined } : undefined),
+      interpret: (response: S3Response) =>
+        isSuccess(response) && response.headers['etag'] !== undefined ? { result: undefined } : undefined,
     }
     try {
       await this.#client.send(request, signal)
@@ -122,11 +123,11 @@ class S3Store implements ObjectStore {
 
   async delete(key: string, signal: AbortSignal): Promise<void> {
     checkKey(key)
-    const request: S3Request<void> = {
+    const request = {
       description: `DeleteObject ${this.url}/${key}`,
       // Without a version id, a versioned bucket adds a delete marker, which Object Lock permits.
-      command: (sdk, options) => sdk.send(new DeleteObjectCommand(this.#target(key)), options),
-      interpret: (response) =>
+      command: new DeleteObjectCommand(this.#target(key)),
+      interpret: (response: S3Response) =>
         (isSuccess(response) && response.body.length === 0) || isMissingKey(response) ? { result: undefined } : undefined,
     }
     await this.#client.send(request, signal)
@@ -139,7 +140,7 @@ class S3Store implements ObjectStore {
     const sourceExists = async (): Promise<boolean> => (await source.get(sourceKey, NO_BYTES, signal)) !== undefined
     // S3 refuses to copy an object onto itself.
     if (`${source.url}/${sourceKey}` === `${this.url}/${key}`) return sourceExists()
-    const outcome = await this.#client.send(this.#copyObject(source, sourceKey, key), signal).catch(async (error: unknown) => {
+    const outcome = await this.#copyObject(source, sourceKey, key, signal).catch(async (error: unknown) => {
       // Not every server reports a missing source as NoSuchKey, and NoSuchBucket does not say which bucket is missing.
       if (TidemarkError.is(error) && error.code === 'ARCHIVE_MISCONFIGURED' && !(await sourceExists())) return 'missing'
       throw error
@@ -151,12 +152,12 @@ class S3Store implements ObjectStore {
     this.#client.close()
   }
 
-  #copyObject(source: S3Store, sourceKey: string, key: string): S3Request<'copied' | 'missing' | 'unsupported'> {
+  #copyObject(source: S3Store, sourceKey: string, key: string, signal: AbortSignal): Promise<CopyOutcome> {
     const CopySource = `/${source.#bucket}/${source.#prefix}${sourceKey}`.split('/').map(extendedEncodeURIComponent).join('/')
-    return {
+    const request = {
       description: `CopyObject ${source.url}/${sourceKey} to ${this.url}/${key}`,
-      command: (sdk, options) => sdk.send(new CopyObjectCommand({ ...this.#target(key), ...this.#attributes, CopySource }), options),
-      interpret(response) {
+      command: new CopyObjectCommand({ ...this.#target(key), ...this.#attributes, CopySource }),
+      interpret(response: S3Response): { result: CopyOutcome } | undefined {
         if (isMissingKey(response)) return { result: 'missing' }
         if (response.status === 501) return { result: 'unsupported' }
         if (!isSuccess(response) || response.document !== undefined) return undefined
@@ -165,6 +166,7 @@ class S3Store implements ObjectStore {
         throw new TidemarkError('ARCHIVE_UNAVAILABLE', 'the response ended before the copy was confirmed')
       },
     }
+    return this.#client.send(request, signal)
   }
 
   async *#pages(folder: string, options: Query, signal: AbortSignal): AsyncGenerator<ListPage> {
@@ -173,7 +175,7 @@ class S3Store implements ObjectStore {
     let lastKey: string | undefined
     let resumedAfter: string | undefined
     while (position !== undefined) {
-      const page: ListPage = await this.#client.send(this.#listObjects(folder, { ...options, ...position }), signal)
+      const page: ListPage = await this.#listObjects(folder, { ...options, ...position }, signal)
       yield page
       const pageEnd = page.prefixes.at(-1) ?? page.objects.at(-1)?.key
       lastKey = pageEnd ?? lastKey
@@ -186,14 +188,13 @@ class S3Store implements ObjectStore {
     }
   }
 
-  #listObjects(folder: string, query: Query): S3Request<ListPage, ListObjectsV2Output> {
+  #listObjects(folder: string, query: Query, signal: AbortSignal): Promise<ListPage> {
     const token = query.ContinuationToken
     const prefix = this.#prefix + folder
-    return {
+    const request = {
       description: `ListObjectsV2 ${this.url}/${folder}`,
-      command: (sdk, options) =>
-        sdk.send(new ListObjectsV2Command({ Bucket: this.#bucket, Prefix: prefix, EncodingType: 'url', ...query }), options),
-      interpret: (response) => {
+      command: new ListObjectsV2Command({ Bucket: this.#bucket, Prefix: prefix, EncodingType: 'url', ...query }),
+      interpret: (response: S3Response<ListObjectsV2Output>) => {
         if (!isSuccess(response) || response.document !== undefined) return undefined
         if (response.output === undefined || !response.body.includes('</ListBucketResult>'))
           throw notS3(response.origin, 'the response is not a bucket listing')
@@ -205,6 +206,7 @@ class S3Store implements ObjectStore {
         return { result: page }
       },
     }
+    return this.#client.send(request, signal)
   }
 
   #target(key: string): { readonly Bucket: string; readonly Key: string } {

@@ -26,11 +26,11 @@ export async function listen(server: Server): Promise<string> {
   return `127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
-/** Handles each request with the next handler, and repeats the last one. A handler must send `100 Continue` itself. */
+/** Handles each request with the next handler, and repeats the last one. */
 export async function startFake(...handlers: readonly Handler[]): Promise<FakeServer> {
   const requests: IncomingMessage[] = []
   const handle: Handler = (request, response) => handlers[Math.min(requests.push(request), handlers.length) - 1]?.(request, response)
-  const server = http.createServer(handle).on('checkContinue', handle)
+  const server = http.createServer(handle)
   return { endpoint: `http://${await listen(server)}`, requests, server }
 }
 

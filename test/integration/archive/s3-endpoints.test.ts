@@ -1,12 +1,15 @@
 /** Where the S3 store sends its requests: endpoints, addressing and proxies. No request leaves loopback. */
 import { randomBytes } from 'node:crypto'
 import https from 'node:https'
+import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { getCACertificates, setDefaultCACertificates } from 'node:tls'
 import { inspect } from 'node:util'
+import { S3Client } from '@aws-sdk/client-s3'
+import type { HttpRequest } from '@smithy/core/protocols'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { HttpPool, SOCKETS_MAX } from '../../../broker/archive/store/http-pool.ts'
 import type { StoreOptions } from '../../../broker/archive/store/object-store.ts'
+import { SOCKETS_MAX } from '../../../broker/archive/store/s3-sdk.ts'
 import { getText, putText, signal } from '../../broker/archive/store-contract.ts'
 import { NO_AWS_CREDENTIALS } from '../../support/s3-server.ts'
 import { authority, certificate } from '../tls-support.ts'
@@ -20,12 +23,17 @@ beforeEach(() => setEnvironment({ ...NO_AWS_CREDENTIALS, AWS_ACCESS_KEY_ID: 'key
 describe('the URL of a request', () => {
   /** Returns the URL of the bucket, without sending a request. */
   async function urlOf(bucket: string, options: Partial<StoreOptions> = {}): Promise<string> {
-    const send = vi.spyOn(HttpPool.prototype, 'send').mockResolvedValue({ status: 200, headers: {}, body: Buffer.alloc(0) })
+    // If an SDK release bypasses the mock below, its requests end at this proxy.
+    const { endpoint } = await startFake(respond(403))
+    setEnvironment({ HTTP_PROXY: endpoint, HTTPS_PROXY: endpoint })
+    const handler: { handle(request: HttpRequest): Promise<unknown> } = Object.getPrototypeOf(new S3Client().config.requestHandler)
+    const response = { statusCode: 200, headers: { 'content-length': '0' }, body: Readable.from([]) }
+    const send = vi.spyOn(handler, 'handle').mockResolvedValue({ response })
     onTestFinished(() => send.mockRestore())
     await getText(await openS3(`s3://${bucket}`, undefined, undefined, options), 'a b/(ü)+')
-    const { origin, path, headers } = send.mock.lastCall?.[0] ?? {}
+    const { protocol, hostname, port, path, headers } = send.mock.lastCall?.[0] ?? {}
     expect(headers?.['authorization']).toContain(`/${options.region ?? 'us-east-1'}/s3/`)
-    return `${origin}${path}`.replace(/\/a%20b\/%28%C3%BC%29%2B(\?.*)?$/, '')
+    return `${protocol}//${hostname}${port === undefined ? '' : `:${port}`}${path}`.replace(/\/a%20b\/%28%C3%BC%29%2B(\?.*)?$/, '')
   }
 
   it.each([
@@ -99,8 +107,8 @@ describe('a proxy', () => {
     const { endpoint, server } = await startFake(respond(407))
     server.on('connect', (_, socket) => socket.end('HTTP/1.1 407 Proxy Authentication Required\r\n\r\n'))
     setEnvironment({ [`${scheme.toUpperCase()}_PROXY`]: endpoint.replace('//', '//user:hunter2@') + suffix })
-    const store = await openS3('s3://acme', (await startFake(stored)).endpoint.replace('http', scheme))
-    const error = inspect(await putText(store, 'k').catch((caught: unknown) => caught))
+    const opening = openS3('s3://acme', (await startFake(stored)).endpoint.replace('http', scheme))
+    const error = inspect(await opening.then((store) => putText(store, 'k')).catch((caught: unknown) => caught))
     expect(error).toContain(text)
     expect(error).not.toContain('hunter2')
   })

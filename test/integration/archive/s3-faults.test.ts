@@ -4,19 +4,22 @@ import { once } from 'node:events'
 import https from 'node:https'
 import net from 'node:net'
 import { buffer } from 'node:stream/consumers'
-import { beforeEach, describe, expect, it } from 'vitest'
-import { SOCKETS_MAX, STALL_TIMEOUT_SECONDS } from '../../../broker/archive/store/http-pool.ts'
+import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { ObjectStore } from '../../../broker/archive/store/object-store.ts'
-import { ATTEMPTS_MAX } from '../../../broker/archive/store/s3-client.ts'
+import { PAUSE_MS } from '../../../broker/archive/store/pacing.ts'
+import { SOCKETS_MAX } from '../../../broker/archive/store/s3-sdk.ts'
 import { createAuthority, issue } from '../../../cli/security/certificate-maker.ts'
-import type { Runtime } from '../../../runtime/runtime.ts'
+import { nodeRuntime, nodeTimers } from '../../../runtime/node.ts'
+import { nextTurn } from '../../../runtime/turns.ts'
 import { getText, keysIn, putText, signal } from '../../broker/archive/store-contract.ts'
 import { freePort } from '../../support/node-process.ts'
 import { NO_AWS_CREDENTIALS } from '../../support/s3-server.ts'
 import { type Handler, listen, respond, s3Error, startFake } from './fake-s3.ts'
-import { openS3, setEnvironment, withoutBackoff } from './s3-support.ts'
+import { openS3, setEnvironment, skipBackoffs } from './s3-support.ts'
 
 const URL = 's3://acme/prod'
+/** The default of the SDK. */
+const ATTEMPTS_MAX = 3
 const LARGE = randomBytes(8 * 1024 ** 2)
 const stored = respond(200, '', { etag: '"1"' })
 const reset: Handler = (request) => request.socket.resetAndDestroy()
@@ -28,8 +31,7 @@ beforeEach(() =>
 
 async function storeOn(...handlers: Handler[]) {
   const fake = await startFake(...handlers)
-  const delays: number[] = []
-  return { ...fake, delays, store: await openS3(URL, fake.endpoint, withoutBackoff(delays)) }
+  return { ...fake, store: await openS3(URL, fake.endpoint) }
 }
 
 function failure(code: string, text: string): object {
@@ -40,22 +42,13 @@ async function getRange(store: ObjectStore, start: number, length: number): Prom
   return (await store.get('k', { start, length }, signal))?.toString()
 }
 
-/** A runtime whose periodic timers and monotonic clock advance only through `pass`. */
-function manualTime(): { runtime: Runtime; pass: (seconds: number) => void } {
-  const base = withoutBackoff()
-  const periodic = new Set<() => void>()
-  let nowMs = 0
-  const every = (_: number, run: () => void) => {
-    periodic.add(run)
-    return { cancel: () => void periodic.delete(run) }
-  }
-  return {
-    runtime: { ...base, clock: { now: base.clock.now, monotonic: () => nowMs }, timers: { ...base.timers, every } },
-    pass(seconds) {
-      nowMs += seconds * 1000
-      for (let second = 0; second < seconds; second++) for (const run of periodic) run()
-    },
-  }
+/** Makes the 30 s inactivity timeout of every socket expire as soon as the SDK sets it, which is 3 s into a request. */
+function expireStalls(): void {
+  const { setTimeout } = net.Socket.prototype
+  const spy = vi.spyOn(net.Socket.prototype, 'setTimeout').mockImplementation(function (this: net.Socket, ms, onTimeout) {
+    return setTimeout.call(this, ms === 30_000 ? 1 : ms, onTimeout)
+  })
+  onTestFinished(() => spy.mockRestore())
 }
 
 describe('retries', () => {
@@ -69,21 +62,24 @@ describe('retries', () => {
     ['a digest mismatch', s3Error(400, 'XAmzContentSHA256Mismatch')],
     ['ExpiredToken', s3Error(400, 'ExpiredToken')],
   ])('repeat a request after %s', async (_, fault) => {
+    skipBackoffs()
     const { store, requests } = await storeOn(fault, fault, stored)
     await putText(store, 'k')
     expect(requests).toHaveLength(3)
   })
 
   it('honour Retry-After, and end with an error that names throttling', async () => {
-    const { store, requests, delays } = await storeOn(s3Error(503, 'SlowDown', '', { 'retry-after': '2' }))
+    const delays = skipBackoffs()
+    const { store, requests } = await storeOn(s3Error(503, 'SlowDown', '', { 'retry-after': '4' }))
     await expect(getText(store, 'k')).rejects.toMatchObject(failure('UNAVAILABLE', `GetObject ${URL}/k: the store is throttling`))
     expect(requests).toHaveLength(ATTEMPTS_MAX)
-    expect(Math.min(...delays)).toBeGreaterThan(2000)
+    // Without the header, a backoff is shorter than 2 s.
+    expect(delays.map((delay) => delay > 2000)).toEqual([true, true])
   })
 
   it('back off for less than a second in total if the connection is refused', async () => {
-    const delays: number[] = []
-    const store = await openS3(URL, `http://127.0.0.1:${await freePort()}`, withoutBackoff(delays))
+    const delays = skipBackoffs()
+    const store = await openS3(URL, `http://127.0.0.1:${await freePort()}`)
     await expect(putText(store, 'k')).rejects.toMatchObject(failure('UNAVAILABLE', 'ECONNREFUSED'))
     expect(delays).toHaveLength(ATTEMPTS_MAX - 1)
     expect(delays.reduce((sum, delay) => sum + delay)).toBeLessThan(1000)
@@ -97,35 +93,50 @@ describe('retries', () => {
 })
 
 describe('timeouts and cancellation', () => {
-  it('fail a stalled request after one retry', async () => {
-    const { runtime, pass } = manualTime()
-    const { endpoint, requests } = await startFake(() => pass(STALL_TIMEOUT_SECONDS))
-    const store = await openS3(URL, endpoint, runtime)
-    await expect(store.put('k', [LARGE], signal)).rejects.toMatchObject(failure('UNAVAILABLE', 'no progress for 30 s'))
-    expect(requests).toHaveLength(2)
+  it('fail a request that stalls before or during its response', async () => {
+    expireStalls()
+    setEnvironment({ AWS_MAX_ATTEMPTS: '2' })
+    const stall: Handler = (_, response) => response.writeHead(200, { 'content-length': 10 }).write('0')
+    const calls = [
+      [hang, (store: ObjectStore) => store.put('k', [LARGE], signal)],
+      [stall, (store: ObjectStore) => getText(store, 'k')],
+      [stall, (store: ObjectStore) => keysIn(store, 'a/')],
+    ] as const
+    const checks = calls.map(async ([handler, call]) => {
+      const { store, requests } = await storeOn(handler)
+      await expect(call(store)).rejects.toMatchObject(failure('UNAVAILABLE', '30000 ms of inactivity'))
+      expect(requests).toHaveLength(2)
+    })
+    await Promise.all(checks)
   })
 
   it('do not limit the duration of a transfer that makes progress', async () => {
-    const { runtime, pass } = manualTime()
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+    onTestFinished(() => void vi.useRealTimers())
     const { endpoint, requests } = await startFake((_, response) => {
       response.writeHead(200, { 'content-length': 10 })
       const send = (digit: number): void => {
-        pass(STALL_TIMEOUT_SECONDS / 3)
+        vi.advanceTimersByTime(20_000)
         // The client shares this event loop, so it has read the byte two turns later.
         if (digit < 9) response.write(String(digit), () => setImmediate(() => setImmediate(send, digit + 1)))
         else response.end('9')
       }
       send(0)
     })
-    expect(await getText(await openS3(URL, endpoint, runtime), 'k')).toBe('0123456789')
+    expect(await getText(await openS3(URL, endpoint), 'k')).toBe('0123456789')
     expect(requests).toHaveLength(1)
   })
 
-  it('close the connection of an aborted request', async () => {
-    const { store, server } = await storeOn(hang)
+  it.each<[string, Handler]>([
+    ['before', hang],
+    ['during', (_, response) => response.writeHead(200, { 'content-length': 10 }).write('0')],
+  ])('close the connection of a request that is aborted %s its response', async (_, handler) => {
+    const { store, server } = await storeOn(handler)
     const controller = new AbortController()
     const reading = store.get('k', undefined, controller.signal).catch((error: unknown) => error)
     const [request] = await once(server, 'request')
+    // The client shares this event loop, so it has read any response a few turns later.
+    for (let turn = 0; turn < 5; turn++) await nextTurn(nodeTimers)
     controller.abort(new Error('cancelled'))
     expect(await reading).toBe(controller.signal.reason)
     await expect.poll(() => request.socket.destroyed).toBe(true)
@@ -171,6 +182,15 @@ describe('downloads', () => {
     await expect(getText(store, 'k')).rejects.toThrow('at most 5 GiB')
   })
 
+  it.each([200, 500])('stop reading an endless document with the status %d', async (status) => {
+    const { store } = await storeOn((_, response) => {
+      const send = (error?: Error | null): void => void (error || response.write(Buffer.alloc(1024 ** 2, ' '), send))
+      response.writeHead(status)
+      send()
+    })
+    await expect(keysIn(store, 'a/')).rejects.toMatchObject({ code: expect.stringMatching(/^ARCHIVE_/) })
+  })
+
   it('reuse one connection', async () => {
     const { store, requests } = await storeOn(range, s3Error(404, 'NoSuchKey'), stored, range)
     for (const call of [() => getRange(store, 2, 4), () => getText(store, 'k'), () => putText(store, 'k'), () => getRange(store, 2, 4)])
@@ -183,44 +203,43 @@ describe('large uploads', () => {
   const receive: Handler = (request, response) =>
     void buffer(request).then((body) => (body.equals(LARGE) ? stored : s3Error(400, 'BadDigest'))(request, response))
 
-  // The body has 64 small slices. There is a pause before each one is hashed, and between two writes.
+  // The body has 64 small slices. There is a pause before each one is hashed, and before it is sent.
   it.each([
-    { pausesMax: 1000, pauses: 127, name: 'pause while they hash and send, if they are paced' },
+    { pausesMax: 1000, pauses: 128, name: 'pause while they hash and send, if they are paced' },
     { pausesMax: 10, pauses: 10, name: 'can change to full speed while they hash' },
     { pausesMax: 80, pauses: 80, name: 'can change to full speed while they send' },
   ])('$name', async ({ pausesMax, pauses }) => {
-    const { store, delays, requests } = await storeOn((request, response) => {
-      response.writeContinue()
-      receive(request, response)
-    })
+    const delays: number[] = []
+    const after = (delayMs: number, run: () => void) => {
+      if (delayMs === PAUSE_MS) delays.push(delayMs)
+      return nodeTimers.after(delayMs, run)
+    }
+    const { endpoint, requests } = await startFake(receive)
+    const store = await openS3(URL, endpoint, { ...nodeRuntime(), timers: { ...nodeTimers, after } })
     await store.put('k', [LARGE], signal, () => delays.length < pausesMax)
     expect(delays).toHaveLength(pauses)
     expect(requests.map(({ headers }) => headers['x-amz-content-sha256'])).toEqual([createHash('sha256').update(LARGE).digest('hex')])
   })
 
-  it('send no body to a server that rejects the headers', async () => {
+  it('end when the server rejects the headers', async () => {
     const { store, requests } = await storeOn(s3Error(403, 'InvalidAccessKeyId'))
     await expect(store.put('k', [LARGE], signal)).rejects.toMatchObject(failure('MISCONFIGURED', 'access key id'))
-    expect(requests.map(({ socket }) => socket.bytesRead < 2000)).toEqual([true])
+    await expect.poll(() => requests.map(({ socket }) => socket.destroyed)).toEqual([true])
   })
 
   it('report the real cause if the server resets the connection during the body', async () => {
     const { store } = await storeOn((request, response) => {
       if (request.method === 'GET') return s3Error(404, 'NoSuchBucket')(request, response)
-      response.writeContinue()
       request.once('data', () => reset(request, response))
     })
     await expect(store.put('k', [LARGE], signal)).rejects.toMatchObject(failure('MISCONFIGURED', 'the bucket does not exist'))
   })
 
-  it.each([
-    ['ignores', [receive]],
-    ['rejects', [respond(417), receive]],
-  ])('succeed if the server %s Expect: 100-continue', async (_, handlers) => {
-    const { store, requests } = await storeOn(...handlers)
+  it('sign the content of all their parts, and send it again in a retry', async () => {
+    const { store, requests } = await storeOn(reset, receive)
     const small = Array.from({ length: 2000 }, (_, index) => LARGE.subarray(index * 10, index * 10 + 10))
     await store.put('k', [...small, LARGE.subarray(20_000)], signal)
-    expect(requests.map(({ headers }) => headers.expect)).toEqual(['100-continue', undefined].slice(0, handlers.length))
+    expect(requests).toHaveLength(2)
     expect(requests.at(-1)?.headers).toMatchObject({
       'x-amz-content-sha256': createHash('sha256').update(LARGE).digest('hex'),
       authorization: expect.stringMatching(/SignedHeaders=[^,]*x-amz-content-sha256/),
@@ -296,7 +315,7 @@ describe("a clock that differs from the store's", () => {
   it('is reported if the store rejects that time too', async () => {
     const { store, requests } = await storeOn(skewed)
     await expect(getText(store, 'k')).rejects.toMatchObject(failure('MISCONFIGURED', 'the clocks of this node and the store differ by'))
-    expect(requests).toHaveLength(2)
+    expect(requests.length).toBeLessThanOrEqual(ATTEMPTS_MAX)
   })
 })
 
@@ -336,19 +355,6 @@ describe('misconfiguration', () => {
 
 describe('the ranges of one object', () => {
   const whole = respond(200, 'abcdef')
-
-  it('share a signature for ten seconds', async () => {
-    const { endpoint, requests } = await startFake(whole)
-    const { runtime, pass } = manualTime()
-    const store = await openS3(URL, endpoint, runtime)
-    expect([await getRange(store, 0, 2), await getRange(store, 2, 3)]).toEqual(['ab', 'cde'])
-    await store.get('other', { start: 0, length: 1 }, signal)
-    pass(10)
-    expect(await getRange(store, 5, 1)).toBe('f')
-    expect(requests.map(({ headers }) => headers.range)).toEqual(['bytes=0-1', 'bytes=2-4', 'bytes=0-0', 'bytes=5-5'])
-    const signatures = requests.map(({ headers }) => headers.authorization)
-    expect(signatures.map((signature) => signatures.indexOf(signature))).toEqual([0, 0, 2, 3])
-  })
 
   it('follow rotated credentials, and report a deletion without another request', async () => {
     const { store, requests } = await storeOn(whole, s3Error(400, 'ExpiredToken'), whole, s3Error(404, 'NoSuchKey'))

@@ -1,8 +1,8 @@
 /** Opens S3 stores in a controlled environment. */
-import { onTestFinished } from 'vitest'
+import { onTestFinished, vi } from 'vitest'
 import type { ObjectStore, StoreOptions } from '../../../broker/archive/store/object-store.ts'
 import { openStore } from '../../../broker/archive/store/open-store.ts'
-import { nodeRuntime, nodeTimers } from '../../../runtime/node.ts'
+import { nodeRuntime } from '../../../runtime/node.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
 
 /** Sets environment variables until the test ends. */
@@ -16,22 +16,24 @@ export function setEnvironment(variables: Readonly<Record<string, string>>): voi
   })
 }
 
-/** A runtime that skips retry backoffs, and appends their lengths to `delays`. Timeouts keep their length. */
-export function withoutBackoff(delays: number[] = []): Runtime {
-  const after = (delayMs: number, run: () => void) => {
-    // Backoffs have jitter, and timeouts are whole seconds.
-    if (delayMs % 1000 === 0) return nodeTimers.after(delayMs, run)
+/** Skips the SDK's retry backoffs until the test ends, and returns a list that receives their lengths. Timeouts keep their length. */
+export function skipBackoffs(): number[] {
+  const delays: number[] = []
+  const { setTimeout } = globalThis
+  const spy = vi.spyOn(globalThis, 'setTimeout').mockImplementation((run, delayMs = 0, ...values) => {
+    if (!new Error().stack?.includes('refreshRetryTokenForRetry')) return setTimeout(run, delayMs, ...values)
     delays.push(delayMs)
-    return nodeTimers.after(0, run)
-  }
-  return { ...nodeRuntime(), timers: { ...nodeTimers, after } }
+    return setTimeout(run, 0)
+  })
+  onTestFinished(() => spy.mockRestore())
+  return delays
 }
 
 /** Opens a store that is closed when the test ends. */
 export async function openS3(
   url: string,
   endpoint: string | undefined,
-  runtime: Runtime = withoutBackoff(),
+  runtime: Runtime = nodeRuntime(),
   options: Partial<StoreOptions> = {},
 ): Promise<ObjectStore> {
   const store = await openStore({ url, endpoint, region: undefined, ...options }, runtime)
