@@ -1,7 +1,7 @@
 /** Reads and checks docker-compose.yml, and maps its services to processes on this machine. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { parse } from 'yaml'
+import { CORE_SCHEMA, load, mergeTag } from 'js-yaml'
 import { root } from './tools.ts'
 
 export interface ComposeService {
@@ -60,7 +60,7 @@ export const SECURE_FILES: readonly string[] = ['docker-compose.yml', 'docker-co
 /** Reads and merges Compose files, by default docker-compose.yml. Later files override earlier ones. Throws if the result is invalid. */
 export function readComposeFile(...paths: readonly string[]): ComposeFile {
   const [first, ...changes] = paths.length === 0 ? [join(root, 'docker-compose.yml')] : paths
-  const read = (path = ''): Tree => parse(readFileSync(path, 'utf8'), { merge: true }) as Tree
+  const read = (path = ''): Tree => load(readFileSync(path, 'utf8'), { schema: CORE_SCHEMA.withTags(mergeTag) }) as Tree
   const file = changes.reduce((whole, path) => changed(whole, read(path)), read(first))
   for (const key of Object.keys(file)) check(['name', 'services', 'volumes'].includes(key) || key.startsWith('x-'), `unknown key ${key}`)
   check(isMap(file.services) && isMap(file.volumes), 'services and volumes are maps')

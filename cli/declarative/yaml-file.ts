@@ -1,9 +1,10 @@
 /** Parses a YAML file to plain values, and finds the line and column of any field. Numbers keep their exact text. */
-import { LineCounter } from 'yaml'
+import { YAMLException } from 'js-yaml'
 import { formatProblem } from '../../client/admin/declarative/errors.ts'
 import type { ConfigurationProblem } from '../../client/admin/declarative/types.ts'
 import { parseLossless } from '../../client/lossless-json.ts'
-import { childrenOf, DEPTH_MAX, MERGE, type SyntaxProblem, type YamlNode, YamlTree } from './yaml-tree.ts'
+import { explainSyntaxError, QUOTE_HINT } from '../terminal/yaml-text.ts'
+import { DEPTH_MAX, parseTree, type YamlNode } from './yaml-tree.ts'
 
 type Path = ConfigurationProblem['path']
 
@@ -13,72 +14,93 @@ export interface FileProblem {
   readonly message: string
 }
 
+/** Every value follows one of these, so their number bounds the parser's memory. A value has at most two, unless its text contains more. */
+const SEPARATOR = /[,[{]|[-?:.]\s/g
+/** Above the size of a file with every resource that a cluster can store. */
+const SEPARATORS_MAX = 5_000_000
+
 /** The maximum number of values that aliases may expand to. Nested aliases can otherwise expand a small file exponentially. */
 const ALIASED_VALUES_MAX = 1_000_000
 
 /** Booleans in YAML 1.1, but strings in YAML 1.2. */
 const AMBIGUOUS_WORD = /^(yes|no|on|off)$/i
-const QUOTE_HINT = 'put a value that starts with * or @ in quotes'
+
+const TOO_DEEP = `the file is nested more than ${DEPTH_MAX} levels deep`
+
+interface Entry {
+  readonly key: YamlNode
+  readonly value: YamlNode
+}
 
 export class YamlFile {
   readonly problems: FileProblem[] = []
   /** The content. Undefined if the file has a syntax error. */
   readonly value: unknown
   readonly #text: string
-  readonly #lines = new LineCounter()
   readonly #root: YamlNode | undefined
-  /** The children of a mapping by key, including merged ones. Built only for the mappings that contain a problem. */
-  readonly #indexes = new Map<YamlNode, Map<string | number, YamlNode>>()
-  readonly #anchors = new Map<string, YamlNode>()
-  /** The node that each alias refers to. An anchor name can be reused, so an alias is resolved where it first appears. */
-  readonly #targets = new Map<YamlNode, YamlNode | undefined>()
+  /** The entries of a mapping by key, including merged ones. Built only for the mappings that contain a problem. */
+  readonly #indexes = new Map<YamlNode, Map<string | number, Entry>>()
   readonly #expanding = new Set<YamlNode>()
   #aliasedValues = 0
+  #lineStarts: number[] | undefined
 
   constructor(text: string) {
     this.#text = text
-    const { roots, problems } = new YamlTree(text, this.#lines.addNewLine)
-    for (const problem of problems) this.#syntaxError(problem)
-    const [root, second] = roots
-    if (second !== undefined) this.#fail(second.offset, 'the file has more than one YAML document: merge them, or apply each on its own')
-    if (root === undefined && problems.length === 0) this.#fail(0, 'the file is empty; expected sections such as topics')
-    this.#root = root
-    this.value = root === undefined || this.problems.length > 0 ? undefined : this.#convert(root, [])
+    this.#root = this.#parse()
+    this.value = this.#root && this.#convert(this.#root, [])
   }
 
   /** Positions a problem at its field or, if the field is absent, at the closest enclosing one. */
   locate(problem: ConfigurationProblem): FileProblem {
     let [node, offset] = [this.#root, 0]
-    for (const key of problem.path) {
-      const parent = node && this.#resolved(node)
-      node = parent?.kind === 'list' && typeof key === 'number' ? childrenOf(parent)[key] : parent && this.#indexOf(parent).get(key)
+    for (const name of problem.path) {
+      const parent = node?.target ?? node
+      const entry = parent?.kind === 'map' ? this.#indexOf(parent).get(name) : undefined
+      node = parent?.kind === 'list' && typeof name === 'number' ? parent.children?.[name] : entry?.value
       if (node === undefined) break
-      offset = node.key === undefined ? node.offset : node.keyOffset
+      offset = (entry?.key ?? node).offset
     }
     return this.#at(offset, formatProblem(problem))
   }
 
-  #resolved(node: YamlNode): YamlNode {
-    return this.#targets.get(node) ?? node
+  #parse(): YamlNode | undefined {
+    const [excess] = this.#text.matchAll(SEPARATOR).drop(SEPARATORS_MAX)
+    if (excess !== undefined) return this.#fail(excess.index, 'the file has too many values: split it into several files')
+    try {
+      const [root, second] = parseTree(this.#text)
+      if (second === undefined) return root ?? this.#fail(0, 'the file is empty; expected sections such as topics')
+      return this.#fail(second.offset, 'the file has more than one YAML document: merge them, or apply each on its own')
+    } catch (error) {
+      if (!(error instanceof YAMLException)) throw error
+      const message = error.reason.includes('maxDepth') ? TOO_DEEP : `invalid YAML: ${explainSyntaxError(error)}`
+      return this.#fail(error.mark?.position ?? 0, message)
+    }
   }
 
-  #indexOf(node: YamlNode): ReadonlyMap<string | number, YamlNode> {
+  #indexOf(node: YamlNode): ReadonlyMap<string | number, Entry> {
     const known = this.#indexes.get(node)
     if (known !== undefined) return known
-    const index = new Map<string | number, YamlNode>()
+    const index = new Map<string | number, Entry>()
     // Stored before it is filled, because a mapping can merge itself.
     this.#indexes.set(node, index)
-    for (const child of childrenOf(node)) {
-      if (typeof child.key === 'string') index.set(child.key, child)
-      for (const source of child.key === MERGE ? mergedBy(child) : [])
-        for (const [key, merged] of this.#indexOf(this.#resolved(source))) if (!index.has(key)) index.set(key, merged)
+    for (const entry of entriesOf(node)) {
+      if (!isMerge(entry.key)) index.set(entry.key.source, entry)
+      else
+        for (const source of mergedBy(entry.value))
+          for (const [name, merged] of this.#indexOf(source.target ?? source)) if (!index.has(name)) index.set(name, merged)
     }
     return index
   }
 
   #at(offset: number, message: string): FileProblem {
-    const { line, col } = this.#lines.linePos(offset)
-    return { line: Math.max(1, line), column: Math.max(1, col), message }
+    this.#lineStarts ??= [0, ...this.#text.matchAll(/\n/g).map(({ index }) => index + 1)]
+    let [low, high] = [0, this.#lineStarts.length]
+    while (high - low > 1) {
+      const middle = (low + high) >> 1
+      if ((this.#lineStarts[middle] as number) <= offset) low = middle
+      else high = middle
+    }
+    return { line: low + 1, column: offset - (this.#lineStarts[low] as number) + 1, message }
   }
 
   #fail(offset: number, message: string, path: Path = []): undefined {
@@ -86,33 +108,20 @@ export class YamlFile {
     return undefined
   }
 
-  /** Reports only the first syntax error of a line, because the others follow from it. */
-  #syntaxError({ offset, message, code }: SyntaxProblem): void {
-    if (code === undefined) return this.#fail(offset, message)
-    const { line } = this.#lines.linePos(offset)
-    if (this.problems.at(-1)?.line === line) return
-    const text = this.#text.slice(this.#lines.lineStarts[line - 1], this.#lines.lineStarts[line])
-    // The library quotes an unexpected token, which may be a secret.
-    const cause = code === 'UNEXPECTED_TOKEN' ? message.replace(/: ".*/s, '') : message
-    this.#fail(offset, `invalid YAML: ${cause}${hintFor(text, code)}`)
-  }
-
   #convert(node: YamlNode, path: Path, offset = node.offset): unknown {
-    if (path.length > DEPTH_MAX) return this.#fail(offset, `the file is nested more than ${DEPTH_MAX} levels deep`)
+    if (path.length > DEPTH_MAX) return this.#fail(offset, TOO_DEEP)
     if (this.#expanding.size > 0 && this.#aliasedValues++ >= ALIASED_VALUES_MAX) {
       if (this.#aliasedValues === ALIASED_VALUES_MAX + 1) this.#fail(offset, `aliases expand to more than ${ALIASED_VALUES_MAX} values`)
       return undefined
     }
-    if (node.kind === 'alias') return this.#alias(node, node.source, path, offset)
+    if (node.kind === 'alias') return this.#alias(node, path, offset)
     if (node.kind === 'empty') return this.#empty(path, offset)
-    if (node.anchor !== undefined && this.#expanding.size === 0) this.#anchors.set(node.anchor, node)
     if (node.kind === 'map') return this.#mapping(node, path)
-    return node.kind === 'list' ? childrenOf(node).map((item, at) => this.#convert(item, [...path, at])) : this.#scalar(node, path, offset)
+    return node.children?.map((item, at) => this.#convert(item, [...path, at])) ?? this.#scalar(node, path, offset)
   }
 
-  #alias(node: YamlNode, name: string, path: Path, offset: number): unknown {
-    if (!this.#targets.has(node)) this.#targets.set(node, this.#anchors.get(name))
-    const target = this.#targets.get(node)
+  #alias(node: YamlNode, path: Path, offset: number): unknown {
+    const { source: name, target } = node
     if (target === undefined) return this.#fail(offset, `no anchor is named ${JSON.stringify(name)}; ${QUOTE_HINT}`, path)
     if (this.#expanding.has(target)) return this.#fail(node.offset, `the alias *${name} contains itself`)
     this.#expanding.add(target)
@@ -144,15 +153,16 @@ export class YamlFile {
   #mapping(node: YamlNode, path: Path): Record<string, unknown> {
     const entries = new Map<string, unknown>()
     const own = new Map<string, number>()
-    for (const child of childrenOf(node)) {
-      const { key, keyOffset: offset } = child
-      if (key === undefined) this.#fail(offset, 'expected a name as the key', path)
-      else if (key === MERGE) this.#merge(child, path, entries)
+    for (const { key, value } of entriesOf(node)) {
+      // A key is always its text, so that topics can be named 0123 or null.
+      const { kind, source: name, offset } = key
+      if (kind !== 'plain' && kind !== 'scalar') this.#fail(offset, 'expected a name as the key', path)
+      else if (isMerge(key)) this.#merge(value, path, entries)
       else {
-        const first = own.get(key)
-        if (first !== undefined) this.#fail(offset, `duplicate key; the first is in line ${this.#at(first, '').line}`, [...path, key])
-        own.set(key, first ?? offset)
-        entries.set(key, this.#convert(child, [...path, key], offset))
+        const first = own.get(name)
+        if (first !== undefined) this.#fail(offset, `duplicate key; the first is in line ${this.#at(first, '').line}`, [...path, name])
+        own.set(name, first ?? offset)
+        entries.set(name, this.#convert(value, [...path, name], offset))
       }
     }
     // Top-level keys that start with x- only hold anchors, as in Compose files.
@@ -164,21 +174,21 @@ export class YamlFile {
     for (const source of mergedBy(node)) {
       const merged = this.#convert(source, path)
       if (merged === undefined) continue
-      if (this.#resolved(source).kind !== 'map') this.#fail(source.offset, 'a merge key (<<) expects a mapping', path)
+      if ((source.target ?? source).kind !== 'map') this.#fail(source.offset, 'a merge key (<<) expects a mapping', path)
       else for (const [name, value] of Object.entries(merged as object)) if (!entries.has(name)) entries.set(name, value)
     }
   }
 }
 
-function mergedBy(node: YamlNode): readonly YamlNode[] {
-  return node.kind === 'list' ? childrenOf(node) : [node]
+function* entriesOf({ kind, children = [] }: YamlNode): Generator<Entry> {
+  if (kind !== 'map') return
+  for (let at = 0; at < children.length; at += 2) yield { key: children[at] as YamlNode, value: children[at + 1] as YamlNode }
 }
 
-function hintFor(line: string, code: SyntaxProblem['code']): string {
-  if (line.includes('\u00a0')) return '; the line contains a no-break space: replace it with a space'
-  if (line.startsWith('```')) return '; remove the Markdown code fence'
-  if (/^\s*\/[/*]/.test(line)) return '; a comment starts with #, also in a JSON file'
-  if (/[:,[-] *[*@]/.test(line)) return `; ${QUOTE_HINT}`
-  if (line.includes('${')) return '; the line contains a ${...} placeholder, which is not expanded'
-  return code === 'TAG_RESOLVE_FAILED' ? '; put text that starts with ! in quotes' : ''
+function isMerge({ kind, source }: YamlNode): boolean {
+  return kind === 'plain' && source === '<<'
+}
+
+function mergedBy(node: YamlNode): readonly YamlNode[] {
+  return node.kind === 'list' ? (node.children ?? []) : [node]
 }

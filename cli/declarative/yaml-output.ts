@@ -1,21 +1,21 @@
 /** Formats an exported configuration. The text is ASCII, because Windows PowerShell re-encodes redirected output with a legacy code page. */
-import { Document, isMap, Scalar, visit } from 'yaml'
+import { COLLECTION_STYLE, type Document, visit } from 'js-yaml'
 import type { ExportedConfiguration } from '../../client/index.ts'
+import { toYaml } from '../terminal/yaml-text.ts'
 
 export function formatYaml({ configuration, omitted }: ExportedConfiguration): string {
-  const document = new Document(configuration, { aliasDuplicateObjects: false, compat: 'yaml-1.1' })
-  visit(document, {
-    Scalar(_key, node) {
-      if (typeof node.value === 'string' && /[^ -~]|^<<$/.test(node.value)) node.type = Scalar.QUOTE_DOUBLE
-    },
-    Map(key, node) {
-      const isReference = isMap(node) && node.items.length === 1 && typeof node.get('env') === 'string'
-      if (typeof key === 'number' || isReference) node.flow = true
-    },
-  })
   const comments = omitted.map((text) => `# Omitted: ${text.replaceAll(/[^ -~]/g, '?')}\n`).join('')
-  const text = document.toString({ lineWidth: 0, doubleQuotedAsJSON: true })
-  return comments + text.replaceAll(/[^\n -~]/gu, (character) => escapeOf(character.codePointAt(0) ?? 0))
+  const toAscii = (text: string): string => text.replaceAll(/[^\n -~]/gu, (character) => escapeOf(character.codePointAt(0) ?? 0))
+  return comments + toYaml(configuration, toAscii, inlineSmallMappings)
+}
+
+/** Writes each item of a list, such as an ACL, and each `{ env: NAME }` on one line. */
+function inlineSmallMappings(documents: Document[]): void {
+  visit(documents, (node, { parent }) => {
+    if (node.kind !== 'mapping') return
+    const isReference = node.items.length === 1 && node.items.every(({ key }) => key.kind === 'scalar' && key.value === 'env')
+    if (parent?.kind === 'sequence' || isReference) node.style = COLLECTION_STYLE.FLOW
+  })
 }
 
 export function formatJson({ configuration }: ExportedConfiguration, indent: number): string {

@@ -77,14 +77,21 @@ function settingsOf(flags: NodeFlags): Record<string, string> {
   return { ...Object.fromEntries((flags.set ?? []).map(pairOf)), ...Object.fromEntries(given) }
 }
 
+/** Nested aliases expand exponentially, so only a small limit bounds the size of the settings. */
+const ALIASES_MAX = 20
+
 async function readYaml(path: string): Promise<unknown> {
-  const { parse } = await import('yaml')
+  const [{ loadAll, YAMLException }, { explainSyntaxError }] = await Promise.all([import('js-yaml'), import('../terminal/yaml-text.ts')])
   try {
-    return parse(decodeText(readFileSync(path), path))
+    const documents = loadAll(decodeText(readFileSync(path), path), { maxAliases: ALIASES_MAX }).filter((document) => document !== null)
+    if (documents.length > 1) throw new TidemarkError('INVALID_CONFIG', `${path} has more than one YAML document: merge them`)
+    return documents[0]
   } catch (error) {
     if (TidemarkError.is(error)) throw error
-    // Keep only the first line of the parser's message. The other lines show the source excerpt.
-    const [why = ''] = (error instanceof Error ? error.message : String(error)).split('\n')
-    throw new TidemarkError('INVALID_CONFIG', `${path} cannot be read: ${why.replace(/:$/, '')}`, { cause: error })
+    const why =
+      error instanceof YAMLException && error.mark !== undefined
+        ? `line ${error.mark.line + 1}, column ${error.mark.column + 1}: ${explainSyntaxError(error)}`
+        : (error as Error).message
+    throw new TidemarkError('INVALID_CONFIG', `${path} cannot be read: ${why}`)
   }
 }

@@ -84,11 +84,8 @@ function jsonValue(_key: string, value: unknown): unknown {
 }
 
 async function yamlOf(value: unknown): Promise<string> {
-  const [{ stringify }, { parseJson }] = await Promise.all([import('yaml'), import('../../client/plain-json.ts')])
-  const plain = parseJson(JSON.stringify(value, jsonValue))
-  const text = stringify(plain)
-  // If any character needs escaping, put all strings in double quotes, because YAML allows escapes only there.
-  return printable(text, '\n') === text ? text : printable(stringify(plain, { defaultStringType: 'QUOTE_DOUBLE' }), '\n')
+  const [{ toYaml }, { parseJson }] = await Promise.all([import('./yaml-text.ts'), import('../../client/plain-json.ts')])
+  return toYaml(parseJson(JSON.stringify(value, jsonValue)), (text) => printable(text, '\n'))
 }
 
 /** A table with borders, unless the terminal is too narrow for them. */

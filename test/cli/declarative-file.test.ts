@@ -17,7 +17,7 @@ it.for([
   ['# comment\n---\n', '1:1: the file is empty'],
   ['- a', '1:1: expected a mapping, got a list'],
   ['topics: {}\n---\nacls: []', '3:1: the file has more than one YAML document'],
-  ['topics:\n\ta: {}', '2:1: invalid YAML: Tabs'],
+  ['topics:\n\ta: {}', '2:1: invalid YAML: tab characters'],
   ['topics:\n  a:\u00a0{}\n  b: {}', 'no-break space'],
   ['topics:\n  a: {}\n  a: {}', '3:3: topics.a: duplicate key; the first is in line 2'],
   ['rules: []', '1:1: rules: unknown field; did you mean acls?'],
@@ -32,7 +32,12 @@ it.for([
   ['topics:\n  a: { segment.bytes: big }', 'segment.bytes is "big", expected a size'],
   ['topics: [a.b, a_b]', '1:15: topics[1]: topic name a_b differs from a.b'],
   ['topics: [__audit]', 'internal topic'],
-  ['topics: !!set { a }', 'invalid YAML: Unresolved tag'],
+  ['topics: !!set { a }', '1:9: invalid YAML: unsupported tag'],
+  ['topics: [!hunter2 a]', /^(?!.*hunter2).*starts with ! in quotes/s],
+  ['topics: [!hunter!2 a]', /^(?!.*hunter).*starts with ! in quotes/s],
+  ['topics: [\n  a\n]', '3:1: invalid YAML: deficient indentation; indent this line more than its key'],
+  ['topics:\n  - a-b\n  # - c\n  -\n  - d', '4:3: topics[1]: the value is missing'],
+  ['topics:\n  "a": { "partitons": 1 }', '2:10: topics.a.partitons: unknown'],
   ['acls:\n  - { user: a, operation: read, topic: t, denied: no }', 'acls[0].denied: expected true or false, got the string "no"'],
   ['acls:\n  - user: *\n', 'in quotes'],
   ['acls:\n  - { user: a, operation: read, topic: *.x }', 'no anchor is named ".x"'],
@@ -48,7 +53,7 @@ it.for([
   ['x-a: &a [*a]', 'contains itself'],
   ['```yaml\ntopics: [a]\n```', 'remove the Markdown code fence'],
   ['// exported\n{ "topics": ["a"] }', 'a comment starts with #'],
-  ['{}\n# comment\n]\nhunter2', /^(?!.*hunter2).*Unexpected/s],
+  ['{}\n# comment\n]\nhunter2', /^(?!.*hunter2).*3:1: invalid YAML/s],
   ['topics: &a { t: { partitons: 1 }, <<: *a }', 'contains itself'],
   ['topics:\n  a: { partitions: "010" }', 'expected a whole number'],
   [`topics:\n  a: { partitions: \${COUNT} }`, 'placeholder, which is not expanded'],
@@ -87,8 +92,10 @@ it('reads 6.0 as a whole number, except in a version', async () => {
 })
 
 it('keeps the exact numbers of a schedule', async () => {
-  const { schedules } = await readConfiguration(new YamlFile(schedule('value: [12345678901234567890, 19.90, 1e3, -0]')).value)
-  expect(schedules[0]?.value?.toString()).toBe('[12345678901234567890,19.90,1e3,-0]')
+  const { schedules } = await readConfiguration(
+    new YamlFile(schedule('value: [12345678901234567890, 19.90, 1e3, -0, 1e999, !!str 1]')).value,
+  )
+  expect(schedules[0]?.value?.toString()).toBe('[12345678901234567890,19.90,1e3,-0,1e999,"1"]')
 })
 
 it('exports any text as ASCII that is read back unchanged', async () => {

@@ -1,6 +1,6 @@
 /** The command line treats JSON values as text, so their numbers keep every digit. */
 import { expect, it } from 'vitest'
-import { parse } from 'yaml'
+import { load } from 'js-yaml'
 import { useNode } from './node.ts'
 
 const { cli, createTopic, json } = useNode()
@@ -16,5 +16,5 @@ it('produce, consume and schedule preserve JSON numbers', async () => {
 
   await cli(['schedule', 'create', 'yearly', '--cron', '0 3 1 1 *', '--to', 'amounts', '--value', '99999999999999.99'])
   expect(await json('schedule', 'list')).toMatchObject([{ value: '99999999999999.99' }])
-  expect(parse((await cli(['schedule', 'list', '-o', 'yaml'])).stdout)).toMatchObject([{ value: '99999999999999.99' }])
+  expect(load((await cli(['schedule', 'list', '-o', 'yaml'])).stdout)).toMatchObject([{ value: '99999999999999.99' }])
 })

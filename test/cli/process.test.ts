@@ -126,7 +126,7 @@ describe('without a node', () => {
     expect(await cli('config', 'print', '--config', 'broken.yaml')).toEqual({
       code: 2,
       stdout: '',
-      stderr: expect.stringMatching(/^error: broken\.yaml cannot be read: .* at line 2, column 1 \[INVALID_CONFIG\]\. .*\n$/),
+      stderr: expect.stringMatching(/^error: broken\.yaml cannot be read: line 2, column 1: .* \[INVALID_CONFIG\]\. .*\n$/),
     })
   })
 

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { parse } from 'yaml'
+import { load } from 'js-yaml'
 import type { Transaction } from '../../client/index.ts'
 import { useNode } from './node.ts'
 import { startCli } from './support.ts'
@@ -77,7 +77,7 @@ it('lists a table of several pages, sorted by key and filtered', async () => {
     list(),
     list('--filter', 'key=k1000', '-o', 'jsonl'),
   ])
-  expect([JSON.parse(asJson), parse(asYaml), JSON.parse(filtered)]).toEqual([rows, rows, rows[0]])
+  expect([JSON.parse(asJson), load(asYaml), JSON.parse(filtered)]).toEqual([rows, rows, rows[0]])
   expect(asText).toBe(`key    value\n${rows.map(({ key }, n) => `${key}  line\\n${n}\n`).join('')}`)
 })
 

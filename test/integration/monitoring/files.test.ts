@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { parse } from 'yaml'
+import { CORE_SCHEMA, load, mergeTag } from 'js-yaml'
 import { readComposeFile } from '../../../scripts/compose-file.ts'
 import { root } from '../../../scripts/tools.ts'
 import { promtool, requirePrometheus } from '../../support/prometheus.ts'
@@ -19,7 +19,7 @@ describe('the alerting rules', () => {
   })
 
   it('each have a firing and a non-firing test case', () => {
-    const { tests } = parse(read(RULE_TESTS)) as { tests: { alert_rule_test: { alertname: string; exp_alerts: unknown[] }[] }[] }
+    const { tests } = load(read(RULE_TESTS)) as { tests: { alert_rule_test: { alertname: string; exp_alerts: unknown[] }[] }[] }
     const cases = tests.flatMap((test) => test.alert_rule_test).map((one) => `${one.alertname} ${one.exp_alerts.length > 0}`)
     expect(new Set(cases)).toEqual(new Set(ALERTS.flatMap(({ alert }) => [`${alert} true`, `${alert} false`])))
   })
@@ -59,7 +59,8 @@ it.each(DASHBOARDS)('the panels of "$title" are documented, and query the select
 
 describe('the monitoring profile of docker-compose.yml', () => {
   type Service = { readonly profiles?: string[]; readonly image: string; readonly ports: string[]; readonly volumes: unknown[] }
-  const servicesOf = (file: string) => (parse(read(file), { merge: true }) as { services: Record<string, Service> }).services
+  const servicesOf = (file: string) =>
+    (load(read(file), { schema: CORE_SCHEMA.withTags(mergeTag) }) as { services: Record<string, Service> }).services
 
   it('pins its images, publishes its ports on loopback and mounts files that exist', () => {
     const services = Object.values(servicesOf('docker-compose.yml')).filter(({ profiles }) => profiles?.includes('monitoring'))
@@ -74,7 +75,7 @@ describe('the monitoring profile of docker-compose.yml', () => {
 
   it.each(['prometheus.yml', 'prometheus.secure.yml'])('%s scrapes every node', (name) => {
     const targets = readComposeFile().services.map((service) => `${service.name}:${service.insidePort}`)
-    expect(parse(read(`deploy/monitoring/${name}`))).toMatchObject({ scrape_configs: [{ static_configs: [{ targets }] }] })
+    expect(load(read(`deploy/monitoring/${name}`))).toMatchObject({ scrape_configs: [{ static_configs: [{ targets }] }] })
   })
 
   it('mounts the credentials that prometheus.secure.yml reads, and no others', () => {

@@ -1,7 +1,7 @@
 /** Reads the files in deploy/monitoring/. */
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { parse } from 'yaml'
+import { load } from 'js-yaml'
 import { root } from '../../../scripts/tools.ts'
 
 export const MONITORING = join(root, 'deploy/monitoring')
@@ -30,7 +30,7 @@ export function read(path: string): string {
   return readFileSync(join(root, path), 'utf8')
 }
 
-export const ALERTS = (parse(read('deploy/monitoring/alerts.yml')) as { groups: { rules: AlertRule[] }[] }).groups.flatMap(
+export const ALERTS = (load(read('deploy/monitoring/alerts.yml')) as { groups: { rules: AlertRule[] }[] }).groups.flatMap(
   ({ rules }) => rules,
 )
 
