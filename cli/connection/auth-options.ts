@@ -2,7 +2,8 @@
 import { resolve } from 'node:path'
 import { type Command, Option } from 'commander'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { promptSecret, readSecretFile } from '../terminal/secret-input.ts'
+import { promptSecret } from '../terminal/prompt.ts'
+import { readSecretFile } from '../terminal/secret-input.ts'
 
 /**
  * The values of `--user`, `--password-file` and `--token-file`. Saved contexts store them too. They contain only a user name and file
@@ -93,7 +94,7 @@ export async function readCredentials({ user, passwordFile, tokenFile }: AuthFla
   if (known !== undefined) return { user, password: known }
   const missing = `no password for user ${user}: pass --password-file or set TIDEMARK_PASSWORD`
   if (!mayPrompt) throw new TidemarkError('USAGE', missing)
-  const password = await promptSecret(`password for ${user}: `, missing)
+  const password = await promptSecret(`password for ${user}:`, missing)
   promptedPasswords.set(user, password)
   return { user, password }
 }

@@ -3,8 +3,8 @@ import type { Command } from 'commander'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { note, printRows } from '../terminal/output.ts'
-import { confirm } from '../terminal/prompt.ts'
-import { promptSecret, readSecretFile, readSecretStdin } from '../terminal/secret-input.ts'
+import { confirm, promptSecret } from '../terminal/prompt.ts'
+import { readSecretFile, readSecretStdin } from '../terminal/secret-input.ts'
 
 interface PasswordFlags {
   readonly passwordStdin?: boolean
@@ -76,9 +76,9 @@ async function newPassword(name: string, { passwordStdin, newPasswordFile }: Pas
   if (newPasswordFile !== undefined) return readSecretFile('--new-password-file', newPasswordFile)
   if (process.env.TIDEMARK_NEW_PASSWORD) return process.env.TIDEMARK_NEW_PASSWORD
   const missing = `no new password specified for ${name}: pass --password-stdin or --new-password-file, or set TIDEMARK_NEW_PASSWORD`
-  const password = await promptSecret(`new password for ${name}: `, missing)
+  const password = await promptSecret(`new password for ${name}:`, missing)
   if (password === '') throw new TidemarkError('USAGE', 'the password is empty')
-  if ((await promptSecret('repeat the password: ', missing)) !== password) throw new TidemarkError('USAGE', 'the passwords do not match')
+  if ((await promptSecret('repeat the password:', missing)) !== password) throw new TidemarkError('USAGE', 'the passwords do not match')
   return password
 }
 

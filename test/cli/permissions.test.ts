@@ -82,7 +82,7 @@ describe('tidemark user', () => {
     const { spawn } = await import('node:child_process')
     const terminal = spawn('script', ['-qec', command, '/dev/null'], { env: { ...process.env, ...NO_CONTEXTS } })
     const end = finished(terminal)
-    await untilPrinted(terminal, /password for admin: /)
+    await untilPrinted(terminal, /password for admin:/)
     terminal.stdin.write('of the admin\r')
     const { stdout } = await end
     expect(stdout).toContain('orders.eu')
