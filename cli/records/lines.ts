@@ -29,7 +29,8 @@ export async function* splitLines(
   let pieces: Buffer[] = []
   let pendingBytes = 0
   let hasNewline = false
-  const isCrOnly = (): boolean => !isBinary && !hasNewline && pieces.some((piece) => piece.includes(RETURN)) && pieces.every(isText)
+  const isCrOnly = (): boolean =>
+    !isBinary && !hasNewline && pieces.some((piece) => piece.includes(RETURN)) && pieces.every((piece) => piece.every(isTextByte))
   for await (const chunk of input) {
     const lines: Buffer[] = []
     let start = 0
@@ -60,9 +61,9 @@ export function hasReturn(line: Buffer): boolean {
   return line.includes(RETURN)
 }
 
-/** Whether the bytes look like text: they contain no control characters except whitespace and escape. */
-export function isText(bytes: Buffer): boolean {
-  return bytes.every((byte) => byte >= 0x20 || (byte >= 0x09 && byte <= RETURN) || byte === 0x1b)
+/** Whether the byte is usual in text, which has no control characters except whitespace and escape. */
+export function isTextByte(byte: number): boolean {
+  return byte >= 0x20 || (byte >= 0x09 && byte <= RETURN) || byte === 0x1b
 }
 
 function splitAtReturns(text: Buffer): Buffer[] {

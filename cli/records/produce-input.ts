@@ -8,7 +8,7 @@ import { note } from '../terminal/output.ts'
 import { checkJsonLines, isTruncatedJson, withoutBlankJsonLines } from './json-lines.ts'
 import { hasReturn, RECORD_BYTES_MAX, splitLines } from './lines.ts'
 import { checkUnterminated } from './produce-atomic.ts'
-import { BYTES, decodeFile, decodeLines, warnIfNotUtf8 } from './text-input.ts'
+import { BYTES, checkUtf8, decodeFile, decodeLines } from './text-input.ts'
 
 export interface InputFlags {
   readonly keySeparator?: string
@@ -36,14 +36,13 @@ async function* linesOf(flags: InputFlags, signal: AbortSignal): AsyncGenerator<
   let firstLine: Buffer | undefined
   const valueOf = (line: Buffer | undefined): Buffer | null => (line === undefined ? null : (splitLine(line)?.value ?? null))
   const onUnterminated = flags.atomic ? (line: Buffer) => checkUnterminated(name, valueOf(line), valueOf(firstLine)) : undefined
-  const all = splitLines(decodeLines(readInput(file, signal), name, encoding), { isBinary, onUnterminated })
+  const split = splitLines(decodeLines(readInput(file, signal), name, encoding), { isBinary, onUnterminated })
+  const all = encoding === undefined ? checkUtf8(split, name) : split
   let skippedCount = 0
   let checksReturns = !isBinary
-  let checksEncoding = encoding === undefined
   const source = mayBeJson ? withoutBlankJsonLines(checkJsonLines(all, name, flags.json === true), (count) => (skippedCount += count)) : all
   for await (const lines of source) {
     firstLine ??= lines[0]
-    checksEncoding &&= !lines.some((line) => warnIfNotUtf8(line, name))
     if (checksReturns && lines.some(hasReturn)) {
       checksReturns = false
       note(`warning: ${name} has a carriage return inside a line; it is kept as part of the record`)

@@ -1,21 +1,19 @@
-/**
- * Decodes text input from pipes and files. A byte order mark (BOM) selects the encoding and is stripped. Without a BOM, the input is
- * assumed to be UTF-8, and input that is clearly UTF-16 is rejected with a hint.
- */
+/** Decodes text input from pipes and files. `--encoding` or a byte order mark (BOM) selects the encoding, and the default is UTF-8. */
 import { isUtf8 } from 'node:buffer'
 import { TextDecoder } from 'node:util'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { markOf, mayBecomeMark, unmarkedUtf16 } from '../../protocol/text/text-files.ts'
+import { HAS_NUL, markOf, mayBecomeMark } from '../../protocol/text/text-files.ts'
 import { note } from '../terminal/output.ts'
-import { isText } from './lines.ts'
+import { isTextByte } from './lines.ts'
 
 /** The `--encoding` value that disables decoding. */
 export const BYTES = 'bytes'
 
+const ADVICE = `pass its encoding, such as --encoding windows-1252 or utf-16le, or --encoding ${BYTES} to send it unchanged`
+
 /**
- * Converts line input to UTF-8 without a byte order mark (BOM). `encoding` is the value of `--encoding`. Input with neither a BOM nor an
- * encoding passes through unchanged, because records can be binary. Throws `USAGE` if the input cannot be decoded; `name` identifies the
- * input in that error.
+ * Converts line input to UTF-8 without a BOM. `encoding` is the value of `--encoding`. Throws `USAGE`, with `name` in the message, if the
+ * input cannot be decoded. Input that needs no conversion is left to `checkUtf8`, which can name the line.
  */
 export async function* decodeLines(
   input: AsyncIterable<Buffer>,
@@ -24,21 +22,33 @@ export async function* decodeLines(
 ): AsyncGenerator<Buffer, void, undefined> {
   if (encoding === BYTES) return yield* input
   let decoder = encoding === undefined ? undefined : decoderOf(encoding)
-  let isKnown = encoding !== undefined
-  let head = Buffer.alloc(0)
-  for await (const chunk of input) {
-    let bytes = chunk
-    if (!isKnown) {
-      head = Buffer.concat([head, chunk])
+  let head = encoding === undefined ? Buffer.alloc(0) : undefined
+  for await (let bytes of input) {
+    if (head !== undefined) {
+      head = Buffer.concat([head, bytes])
       if (mayBecomeMark(head)) continue
-      isKnown = true
-      decoder = decoderFor(head, name)
-      bytes = decoder === undefined ? withoutUtf8Mark(head) : head
+      const [marked = 'utf-8', mark] = markOf(head) ?? []
+      if (marked !== 'utf-8') decoder = decoderOf(marked)
+      bytes = head.subarray(mark?.length)
+      head = undefined
     }
-    yield decoder === undefined ? bytes : decoded(decoder, bytes, name)
+    if (decoder !== undefined) bytes = decoded(decoder, bytes, name)
+    if (encoding === undefined && bytes.includes(0)) throw new TidemarkError('USAGE', `${name} ${HAS_NUL}: ${ADVICE}`)
+    yield bytes
   }
-  if (!isKnown) yield head
+  if (head !== undefined) yield head
   if (decoder !== undefined) yield decoded(decoder, undefined, name)
+}
+
+/** Throws `USAGE` at the first line that is not UTF-8, after yielding the earlier ones. */
+export async function* checkUtf8(input: AsyncIterable<Buffer[]>, name: string): AsyncGenerator<Buffer[], void, undefined> {
+  let count = 0
+  for await (const lines of input) {
+    const at = lines.findIndex((line) => !isUtf8(line))
+    if (at !== 0) yield at < 0 ? lines : lines.slice(0, at)
+    if (at >= 0) throw new TidemarkError('USAGE', `${name} is not UTF-8 in line ${count + at + 1}: ${ADVICE}`)
+    count += lines.length
+  }
 }
 
 export const FILE_ENCODING: readonly [flag: string, description: string] = [
@@ -54,22 +64,18 @@ export function decodeFile(bytes: Buffer, name: string, encoding: string | undef
     return Buffer.concat([decoded(decoder, bytes, name), decoded(decoder, undefined, name)])
   }
   const [marked] = markOf(bytes) ?? []
-  const guess = unmarkedUtf16(bytes)
-  if (marked !== undefined && (marked !== 'utf-8' || isText(bytes)))
+  if (marked !== undefined && (marked !== 'utf-8' || bytes.every(isTextByte)))
     note(
       `warning: ${name} starts with a ${marked} byte order mark, which is stored unless a schema encodes the value; --encoding ${marked} removes it`,
     )
-  else if (guess !== undefined)
-    note(`warning: ${name} looks like ${guess}, and is sent unchanged; --encoding ${guess} converts it to UTF-8`)
-  else warnIfNotUtf8(bytes, name)
+  else if (marked === undefined && isTextInOtherEncoding(bytes))
+    note(`warning: ${name} is not UTF-8, and is sent unchanged; to convert it, pass --encoding, such as windows-1252 or utf-16le`)
   return bytes
 }
 
-/** Returns whether the bytes are text in a legacy encoding, whose characters a consumer would replace. */
-export function warnIfNotUtf8(bytes: Buffer, name: string): boolean {
-  if (isUtf8(bytes) || !isText(bytes)) return false
-  note(`warning: ${name} is not UTF-8, and is sent unchanged; to convert it, pass its encoding, such as --encoding windows-1252`)
-  return true
+/** A consumer would replace or misread its characters. Text in UTF-16 has NUL bytes. */
+function isTextInOtherEncoding(bytes: Buffer): boolean {
+  return (bytes.includes(0) || !isUtf8(bytes)) && bytes.every((byte) => byte === 0 || isTextByte(byte))
 }
 
 /** Creates a strict decoder for `encoding`. Throws `USAGE` if the encoding is unknown. */
@@ -77,39 +83,15 @@ export function decoderOf(encoding: string): TextDecoder {
   try {
     return new TextDecoder(encoding, { fatal: true })
   } catch (cause) {
-    throw new TidemarkError(
-      'USAGE',
-      `--encoding is ${JSON.stringify(encoding)}, expected ${BYTES} or an encoding such as utf-8, utf-16le or windows-1252`,
-      {
-        cause,
-      },
-    )
+    const expected = `${BYTES} or an encoding such as utf-8, utf-16le or windows-1252`
+    throw new TidemarkError('USAGE', `--encoding is ${JSON.stringify(encoding)}, expected ${expected}`, { cause })
   }
-}
-
-/**
- * Returns the decoder for input that starts with `head`, or undefined for UTF-8 and binary input. Throws `USAGE` for UTF-16 without a BOM.
- */
-function decoderFor(head: Buffer, name: string): TextDecoder | undefined {
-  const marked = markOf(head)?.[0]
-  if (marked !== undefined) return marked === 'utf-8' ? undefined : decoderOf(marked)
-  const guess = unmarkedUtf16(head)
-  if (guess === undefined) return undefined
-  throw new TidemarkError(
-    'USAGE',
-    `${name} looks like ${guess} without a byte order mark: pass --encoding ${guess}, or --encoding ${BYTES} to send it unchanged`,
-  )
-}
-
-function withoutUtf8Mark(head: Buffer): Buffer {
-  const marked = markOf(head)
-  return marked === undefined ? head : head.subarray(marked[1].length)
 }
 
 function decoded(decoder: TextDecoder, chunk: Buffer | undefined, name: string): Buffer {
   try {
     return Buffer.from(chunk === undefined ? decoder.decode() : decoder.decode(chunk, { stream: true }))
   } catch (cause) {
-    throw new TidemarkError('USAGE', `${name} is not valid ${decoder.encoding}: pass --encoding ${BYTES} to send it unchanged`, { cause })
+    throw new TidemarkError('USAGE', `${name} is not valid ${decoder.encoding}: ${ADVICE}`, { cause })
   }
 }

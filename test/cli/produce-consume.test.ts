@@ -57,7 +57,7 @@ describe('produce and consume', () => {
     const unmarked = Buffer.from('c3:blau\r\n', 'utf16le')
     expect(await cli(['produce', topic], unmarked)).toMatchObject({
       code: 2,
-      stderr: expect.stringMatching(/standard input looks like utf-16le .*--encoding utf-16le.*\[USAGE\]/),
+      stderr: expect.stringMatching(/standard input contains NUL bytes.*--encoding .*utf-16le.*\[USAGE\]/),
     })
     await cli(['produce', topic, '--encoding', 'utf-16le'], unmarked)
     expect((await cli(['consume', topic, '--offset', '-1', '-e'])).stdout).toBe('c3:blau\n')

@@ -3,7 +3,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { loadFromFlags } from '../../cli/node/node-options.ts'
-import { decodeLines } from '../../cli/records/text-input.ts'
+import { splitLines } from '../../cli/records/lines.ts'
+import { checkUtf8, decodeLines } from '../../cli/records/text-input.ts'
 import { decodeText } from '../../protocol/text/text-files.ts'
 
 const utf8Mark = Buffer.from([0xef, 0xbb, 0xbf])
@@ -42,18 +43,28 @@ describe('lines', () => {
   })
 
   it.each([
-    ['utf-16le', littleEndian('c1:first\r\n')],
-    ['utf-16be', bigEndian('c1:first\r\n')],
-  ])('that look like %s without a BOM are rejected with a hint to pass --encoding', async (encoding, bytes) => {
+    ['UTF-16 LE without a BOM', littleEndian('c1:first\r\n')],
+    ['UTF-16 BE without a BOM', bigEndian('c1:first\r\n')],
+    ['Cyrillic UTF-16 without a BOM', littleEndian('пароль\n')],
+    ['UTF-32', Buffer.from([0xff, 0xfe, 0, 0, 0x41, 0, 0, 0])],
+  ])('in %s are rejected with a hint to pass --encoding', async (_, bytes) => {
     await expect(decoded(bytes, undefined, 1000)).rejects.toMatchObject({
       code: 'USAGE',
-      message: expect.stringMatching(`^orders.txt looks like ${encoding} .*--encoding ${encoding}, or --encoding bytes`),
+      message: expect.stringMatching('^orders.txt contains NUL bytes.*UTF-16.*--encoding'),
     })
   })
 
+  it.each([1, 1000])('end at the first one that is not UTF-8, in chunks of %i bytes', async (size) => {
+    const accepted: string[] = []
+    const input = inPieces(Buffer.concat([Buffer.from('ä\n\n'), windows1252('ö\nx\n')]), size)
+    const read = async (): Promise<void> => {
+      for await (const lines of checkUtf8(splitLines(input), 'orders.txt')) accepted.push(...lines.map(String))
+    }
+    await expect(read()).rejects.toThrow(/^orders.txt is not UTF-8 in line 3: .*--encoding/)
+    expect(accepted).toEqual(['ä', ''])
+  })
+
   it.each([
-    ['invalid UTF-8', Buffer.from([0xff, 0x00, 0x80, 0x0a, 0xc3, 0x28])],
-    ['16-bit integers', Buffer.from([0, 1, 0, 2, 0, 200, 1, 0, 0x0a])],
     ['a partial BOM', utf8Mark.subarray(0, 2)],
     ['a BOM after the start', Buffer.concat([Buffer.from('a\n'), utf8Mark])],
     ['nothing', Buffer.alloc(0)],
@@ -78,7 +89,7 @@ describe('lines', () => {
 
   it('that do not match their BOM or --encoding are rejected', async () => {
     await expect(decoded(Buffer.from([0xff, 0xfe, 0x00, 0xd8, 0x41, 0x00]))).rejects.toThrow(
-      /orders.txt is not valid utf-16le: pass --encoding bytes/,
+      /orders.txt is not valid utf-16le: .*--encoding bytes/,
     )
     await expect(decoded(windows1252('größer'), 'utf-8')).rejects.toThrow(/orders.txt is not valid utf-8/)
     await expect(decoded(Buffer.from('a'), 'klingon')).rejects.toThrow(
@@ -95,14 +106,11 @@ describe('a configuration file', () => {
   })
 
   it.each([
-    [
-      windows1252(`# one\n${text}`),
-      /^tidemark.yaml is not UTF-8 in line 2: save it as UTF-8, or convert it with `iconv -f WINDOWS-1252 -t UTF-8`$/,
-    ],
-    [littleEndian(text), /^tidemark.yaml looks like utf-16le: .*`iconv -f UTF-16LE/],
-    [bigEndian(text), /^tidemark.yaml looks like utf-16be: /],
+    [windows1252(`# one\n${text}`), /^tidemark.yaml is not UTF-8 in line 2: save it as UTF-8$/],
+    [littleEndian(text), /^tidemark.yaml contains NUL bytes.*UTF-16.*save it as UTF-8/],
+    [bigEndian(text), /^tidemark.yaml contains NUL bytes/],
     [Buffer.from([0xff, 0xfe, 0x00, 0xd8, 0x41, 0x00]), /has a utf-16le byte order mark but is not valid/],
-  ])('in another encoding is rejected with an error that names it: %#', (bytes, message) => {
+  ])('in another encoding is rejected with an error that names the cause: %#', (bytes, message) => {
     expect(() => decodeText(bytes, 'tidemark.yaml')).toThrow(
       expect.objectContaining({ code: 'INVALID_CONFIG', message: expect.stringMatching(message) }),
     )

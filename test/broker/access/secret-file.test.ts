@@ -35,11 +35,11 @@ describe.each<[string, () => Promise<unknown>]>([
   })
 
   it.each<[string, string | Buffer, string]>([
-    ['UTF-16LE without a byte order mark', utf16le('plain password\r\n'), 'looks like utf-16le'],
-    ['UTF-16BE without a byte order mark', utf16be('plain password'), 'looks like utf-16be'],
+    ['UTF-16LE without a byte order mark', utf16le('plain password\r\n'), 'contains NUL bytes'],
+    ['UTF-16BE without a byte order mark', utf16be('plain password'), 'contains NUL bytes'],
     ['Cyrillic UTF-16 without a byte order mark', utf16le('пароль'), 'contains control characters'],
     ['truncated UTF-16', utf16le('\uFEFFplain password').subarray(0, -1), 'has a utf-16le byte order mark'],
-    ['UTF-32', utf32le('\uFEFFplain password\n'), 'contains control characters'],
+    ['UTF-32', utf32le('\uFEFFplain password\n'), 'contains NUL bytes'],
     ['Latin-1', Buffer.from('Grüße password', 'latin1'), 'is not UTF-8'],
     ['binary data', Buffer.from([0x9c, 0x41, 0xf7, 0x80, 0xc3]), 'is not UTF-8'],
     ['two lines', 'plain\npassword', 'has more than one line'],
