@@ -3,8 +3,8 @@
  *
  * No existing package fits. The fast ones are native add-ons, which the client must not require, and the WebAssembly ones do not support
  * frames. `lz4js` (pure JavaScript) writes linked blocks, which Java clients reject, misreads block checksums, has no bounds checks and
- * allocates 4 MiB per frame. This module therefore uses only its block compressor and hash, and implements the framing and a decompressor
- * that is safe for untrusted input.
+ * allocates 4 MiB per frame. This module therefore uses only its block compressor and hash, and implements the framing.
+ * `wasm-decoders.ts` decodes the blocks.
  *
  * ```
  * uint32 magic, FLG, BD, [uint64 content size], header checksum
@@ -16,9 +16,11 @@
  * A block is a list of sequences. Each has a token (two 4-bit lengths), literals, a two-byte match distance and a match length. A length of
  * 15 continues in additional bytes. The last sequence has only literals.
  */
+import lz4Js from 'lz4js'
+import xxHashJs from 'lz4js/xxh32.js'
+import { BlockOutput } from './block-output.ts'
 import { type Codec, corruptStream, tooLarge } from './compression-codec.ts'
 import { TidemarkError } from '../errors.ts'
-import { literalCopy, repeatCopy } from './repeat-copy.ts'
 
 const MAGIC = 0x184d2204
 const DESCRIPTOR_AT = 4
@@ -47,49 +49,49 @@ const EXPANSION_MAX = 255
 /** How much earlier output a block can refer to. A match distance has two bytes, so the limit is 64 KiB. */
 const HISTORY_BYTES = 1 << 16
 
-const REPEAT_BYTES_MIN = 4
-const LENGTH_CONTINUES = 15
-const OUTPUT_BYTES_INITIAL = 1024
-
 interface Lz4Js {
   /** Returns the number of bytes written, or 0 if the input is incompressible. */
   compressBlock(source: Uint8Array, target: Uint8Array, start: number, length: number, hashTable: Uint32Array): number
   compressBound(length: number): number
 }
 
-export interface XxHash32 {
+interface XxHash32 {
   hash(seed: number, bytes: Uint8Array, start: number, length: number): number
 }
 
-export async function openLz4(): Promise<Codec> {
-  const [{ default: lz4 }, { default: xxHash }] = (await Promise.all([import('lz4js'), import('lz4js/xxh32.js')])) as [
-    { default: Lz4Js },
-    { default: XxHash32 },
-  ]
+const lz4 = lz4Js as Lz4Js
+const xxHash = xxHashJs as XxHash32
+
+export function openLz4(): Codec {
   const hashTable = new Uint32Array(HASH_ENTRIES)
   return {
-    compress: (uncompressed) => compressFrame(lz4, xxHash, hashTable, uncompressed),
-    decompress: (compressed, maxBytes) => decompressLz4(xxHash, compressed, maxBytes),
-    decompressChunks: (compressed) => decompressBlocks(xxHash, compressed),
+    compress: (uncompressed) => compressFrame(hashTable, uncompressed),
+    decompress: (compressed, maxBytes) => Buffer.from(borrowLz4(compressed, maxBytes)),
+    decompressChunks: decompressBlocks,
   }
 }
 
-function compressFrame(lz4: Lz4Js, xxHash: XxHash32, hashTable: Uint32Array, uncompressed: Buffer): Buffer {
+/** The checksum of a frame header, which is stored at `checksumAt`. */
+export function headerChecksum(frame: Buffer, checksumAt: number): number {
+  return (xxHash.hash(0, frame, DESCRIPTOR_AT, checksumAt - DESCRIPTOR_AT) >>> 8) & 0xff
+}
+
+function compressFrame(hashTable: Uint32Array, uncompressed: Buffer): Buffer {
   const header = Buffer.alloc(15)
   header.writeUInt32LE(MAGIC)
   header[DESCRIPTOR_AT] = FLG.version | FLG.independent | FLG.contentSize
   header[DESCRIPTOR_AT + 1] = WRITTEN_BLOCK_ID << 4
   header.writeUIntLE(uncompressed.length, DESCRIPTOR_AT + 2, 6)
-  header[14] = (xxHash.hash(0, header, DESCRIPTOR_AT, 10) >>> 8) & 0xff
+  header[14] = headerChecksum(header, 14)
   const parts: Buffer[] = [header]
   for (let start = 0; start < uncompressed.length; start += WRITTEN_BLOCK_BYTES)
-    parts.push(compressBlock(lz4, hashTable, uncompressed.subarray(start, start + WRITTEN_BLOCK_BYTES)))
+    parts.push(compressBlock(hashTable, uncompressed.subarray(start, start + WRITTEN_BLOCK_BYTES)))
   parts.push(Buffer.alloc(4))
   return Buffer.concat(parts)
 }
 
 /** Compresses one block and returns it with its length prefix. Blocks are independent, so the hash table is reset first. */
-function compressBlock(lz4: Lz4Js, hashTable: Uint32Array, uncompressed: Buffer): Buffer {
+function compressBlock(hashTable: Uint32Array, uncompressed: Buffer): Buffer {
   hashTable.fill(0)
   const target = Buffer.allocUnsafe(4 + lz4.compressBound(uncompressed.length))
   const compressedBytes = lz4.compressBlock(uncompressed, target.subarray(4), 0, uncompressed.length, hashTable)
@@ -109,7 +111,7 @@ interface FrameHeader {
   readonly contentChecksumBytes: number
 }
 
-export function readFrameHeader(xxHash: XxHash32, compressed: Buffer): FrameHeader {
+function readFrameHeader(compressed: Buffer): FrameHeader {
   if (compressed.length < DESCRIPTOR_AT + 3 || compressed.readUInt32LE() !== MAGIC) throw corruptStream('lz4', 'this is not a frame')
   const flags = compressed[DESCRIPTOR_AT] as number
   const blockDescriptor = compressed[DESCRIPTOR_AT + 1] as number
@@ -121,8 +123,8 @@ export function readFrameHeader(xxHash: XxHash32, compressed: Buffer): FrameHead
   const hasContentSize = (flags & FLG.contentSize) !== 0
   const checksumAt = DESCRIPTOR_AT + 2 + (hasContentSize ? 8 : 0)
   if (checksumAt >= compressed.length) throw corruptStream('lz4', 'the frame header is cut off')
-  const checksum = (xxHash.hash(0, compressed, DESCRIPTOR_AT, checksumAt - DESCRIPTOR_AT) >>> 8) & 0xff
-  if (compressed[checksumAt] !== checksum) throw corruptStream('lz4', 'the checksum of the frame header is wrong')
+  if (compressed[checksumAt] !== headerChecksum(compressed, checksumAt))
+    throw corruptStream('lz4', 'the checksum of the frame header is wrong')
   return {
     position: checksumAt + 1,
     blockBytesMax,
@@ -133,29 +135,32 @@ export function readFrameHeader(xxHash: XxHash32, compressed: Buffer): FrameHead
   }
 }
 
-export function decompressLz4(xxHash: XxHash32, compressed: Buffer, maxBytes: number): Buffer {
-  const frame = readFrameHeader(xxHash, compressed)
+/** The result is valid only until another stream is decoded. */
+export function borrowLz4(compressed: Buffer, maxBytes: number): Buffer {
+  const frame = readFrameHeader(compressed)
   const { contentBytes } = frame
   if (contentBytes !== undefined && contentBytes > maxBytes) throw tooLarge('lz4', maxBytes)
   if (contentBytes !== undefined && contentBytes > compressed.length * EXPANSION_MAX)
     throw corruptStream('lz4', `a frame of ${compressed.length} bytes claims to hold ${contentBytes}`)
-  const output = new Output(contentBytes ?? compressed.length * 4, maxBytes)
-  for (const block of blocksOf(frame, compressed)) appendBlock(frame, block, output)
+  const output = new BlockOutput(Math.min(compressed.length, frame.blockBytesMax))
+  for (const block of blocksOf(frame, compressed)) {
+    appendBlock(frame, block, output)
+    if (output.length > maxBytes) throw tooLarge('lz4', maxBytes)
+  }
   checkContentBytes(frame, output.length)
-  return output.finish()
+  return output.bytes
 }
 
 /** Decompresses one block at a time, and keeps only the history that the next block may refer to. */
-function* decompressBlocks(xxHash: XxHash32, compressed: Buffer): Generator<Buffer> {
-  const frame = readFrameHeader(xxHash, compressed)
+function* decompressBlocks(compressed: Buffer): Generator<Buffer> {
+  const frame = readFrameHeader(compressed)
   let history: Buffer = Buffer.alloc(0)
   let uncompressedBytes = 0
   for (const block of blocksOf(frame, compressed)) {
-    const expectedBytes = Math.min(frame.blockBytesMax, block.bytes.length * EXPANSION_MAX)
-    const output = new Output(history.length + expectedBytes, history.length + frame.blockBytesMax)
+    const output = new BlockOutput(block.bytes.length)
     output.append(history)
     appendBlock(frame, block, output)
-    const uncompressed = output.finish()
+    const uncompressed = Buffer.from(output.bytes)
     uncompressedBytes += uncompressed.length - history.length
     yield uncompressed.subarray(history.length)
     if (!frame.isIndependent) history = uncompressed.subarray(-HISTORY_BYTES)
@@ -168,7 +173,7 @@ interface Block {
   readonly isStored: boolean
 }
 
-export function* blocksOf(frame: FrameHeader, compressed: Buffer): Generator<Block> {
+function* blocksOf(frame: FrameHeader, compressed: Buffer): Generator<Block> {
   let { position } = frame
   for (;;) {
     if (compressed.length - position < 4) throw corruptStream('lz4', 'the frame is cut off')
@@ -185,102 +190,12 @@ export function* blocksOf(frame: FrameHeader, compressed: Buffer): Generator<Blo
   if (position !== compressed.length) throw corruptStream('lz4', `the frame ends at byte ${position} of ${compressed.length}`)
 }
 
-function appendBlock(frame: FrameHeader, { bytes, isStored }: Block, output: Output): void {
+function appendBlock(frame: FrameHeader, { bytes, isStored }: Block, output: BlockOutput): void {
   if (isStored) output.append(bytes)
-  else decompressBlock(bytes, output, { isIndependent: frame.isIndependent, maxBytes: frame.blockBytesMax })
+  else output.decode('lz4', bytes, frame.blockBytesMax, !frame.isIndependent)
 }
 
-export function checkContentBytes({ contentBytes }: FrameHeader, uncompressedBytes: number): void {
+function checkContentBytes({ contentBytes }: FrameHeader, uncompressedBytes: number): void {
   if (contentBytes !== undefined && contentBytes !== uncompressedBytes)
     throw corruptStream('lz4', `the frame claims ${contentBytes} bytes and holds ${uncompressedBytes}`)
-}
-
-/** The output buffer of the decompressor. Grows up to `maxBytes`. */
-class Output {
-  #bytes: Buffer
-  #length = 0
-  readonly #maxBytes: number
-
-  constructor(expectedBytes: number, maxBytes: number) {
-    this.#bytes = Buffer.allocUnsafe(Math.min(maxBytes, Math.max(OUTPUT_BYTES_INITIAL, expectedBytes)))
-    this.#maxBytes = maxBytes
-  }
-
-  get length(): number {
-    return this.#length
-  }
-
-  append(bytes: Uint8Array, from = 0, length = bytes.length): void {
-    this.#reserve(length)
-    literalCopy(this.#bytes, this.#length, bytes, from, length)
-    this.#length += length
-  }
-
-  /**
-   * Appends a copy of `length` bytes that start `distance` bytes before the end of the output. `distance` must not exceed the output
-   * length.
-   */
-  repeat(distance: number, length: number): void {
-    this.#reserve(length)
-    repeatCopy(this.#bytes, this.#length, distance, length)
-    this.#length += length
-  }
-
-  finish(): Buffer {
-    return this.#bytes.subarray(0, this.#length)
-  }
-
-  #reserve(bytes: number): void {
-    const needed = this.#length + bytes
-    if (needed <= this.#bytes.length) return
-    if (needed > this.#maxBytes) throw tooLarge('lz4', this.#maxBytes)
-    const grown = Buffer.allocUnsafe(Math.min(this.#maxBytes, Math.max(needed, this.#bytes.length * 2)))
-    this.#bytes.copy(grown, 0, 0, this.#length)
-    this.#bytes = grown
-  }
-}
-
-/** Decompresses `block` into `output`. A linked block may refer to the output of earlier blocks. */
-function decompressBlock(block: Buffer, output: Output, limits: { readonly isIndependent: boolean; readonly maxBytes: number }): void {
-  const blockStart = output.length
-  const historyStart = limits.isIndependent ? blockStart : 0
-  let at = 0
-  while (at < block.length) {
-    const token = block[at++] as number
-    let literalBytes = token >>> 4
-    if (literalBytes === LENGTH_CONTINUES) {
-      let byte: number
-      do {
-        byte = byteAt(block, at++)
-        literalBytes += byte
-      } while (byte === 255)
-    }
-    if (literalBytes > block.length - at)
-      throw corruptStream('lz4', `a literal claims ${literalBytes} bytes, ${block.length - at} are left`)
-    if (literalBytes > 0) output.append(block, at, literalBytes)
-    at += literalBytes
-    if (at === block.length) break
-    if (block.length - at < 2) throw corruptStream('lz4', 'a distance is cut off')
-    const distance = (block[at] as number) | ((block[at + 1] as number) << 8)
-    at += 2
-    let repeatBytes = (token & 15) + REPEAT_BYTES_MIN
-    if ((token & 15) === LENGTH_CONTINUES) {
-      let byte: number
-      do {
-        byte = byteAt(block, at++)
-        repeatBytes += byte
-      } while (byte === 255)
-    }
-    if (distance === 0 || distance > output.length - historyStart)
-      throw corruptStream('lz4', `a copy from ${distance} back, ${output.length - historyStart} written`)
-    output.repeat(distance, repeatBytes)
-    if (output.length - blockStart > limits.maxBytes) throw corruptStream('lz4', `a block is larger than ${limits.maxBytes} bytes`)
-  }
-  if (output.length - blockStart > limits.maxBytes) throw corruptStream('lz4', `a block is larger than ${limits.maxBytes} bytes`)
-}
-
-function byteAt(block: Buffer, at: number): number {
-  const byte = block[at]
-  if (byte === undefined) throw corruptStream('lz4', 'a length is cut off')
-  return byte
 }

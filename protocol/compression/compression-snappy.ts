@@ -7,11 +7,11 @@
  * { int32 length, snappy block } …
  * ```
  *
- * Unframed blocks, which some clients send, are also accepted. `snappyjs` does the compression. Decompression is implemented here because
- * the input is untrusted: `snappyjs` 0.7.0 loops forever on a literal with a negative length.
+ * Unframed blocks, which some clients send, are also accepted. `snappyjs` does the compression. `wasm-decoders.ts` decodes the blocks,
+ * because the input is untrusted: `snappyjs` 0.7.0 loops forever on a literal with a negative length.
  */
+import { BlockOutput } from './block-output.ts'
 import { type Codec, corruptStream, tooLarge } from './compression-codec.ts'
-import { literalCopy, repeatCopy } from './repeat-copy.ts'
 
 const FRAME_MAGIC = Buffer.from([0x82, 0x53, 0x4e, 0x41, 0x50, 0x50, 0x59, 0x00])
 const FRAME_HEADER_BYTES = 16
@@ -34,22 +34,22 @@ export async function openSnappy(): Promise<Codec> {
   const { default: snappy } = (await import('snappyjs')) as { default: SnappyJs }
   return {
     compress: (uncompressed) => compressFramed(snappy, uncompressed),
-    decompress: decompressSnappy,
+    decompress: (compressed, maxBytes) => Buffer.from(borrowSnappy(compressed, maxBytes)),
     *decompressChunks(compressed) {
-      for (const block of blocksOf(compressed)) yield decompressBlock(block, PLAIN_BLOCK_BYTES_MAX)
+      for (const block of blocksOf(compressed)) {
+        const output = new BlockOutput(block.length)
+        appendBlock(block, output, PLAIN_BLOCK_BYTES_MAX)
+        yield Buffer.from(output.bytes)
+      }
     },
   }
 }
 
-export function decompressSnappy(compressed: Buffer, maxBytes: number): Buffer {
-  const parts: Buffer[] = []
-  let leftBytes = maxBytes
-  for (const block of blocksOf(compressed)) {
-    const uncompressed = decompressBlock(block, leftBytes)
-    leftBytes -= uncompressed.length
-    parts.push(uncompressed)
-  }
-  return parts.length === 1 ? (parts[0] as Buffer) : Buffer.concat(parts)
+/** The result is valid only until another stream is decoded. */
+export function borrowSnappy(compressed: Buffer, maxBytes: number): Buffer {
+  const output = new BlockOutput(compressed.length)
+  for (const block of blocksOf(compressed)) appendBlock(block, output, maxBytes)
+  return output.bytes
 }
 
 function compressFramed(snappy: SnappyJs, uncompressed: Buffer): Buffer {
@@ -67,7 +67,7 @@ function compressFramed(snappy: SnappyJs, uncompressed: Buffer): Buffer {
   return Buffer.concat(parts)
 }
 
-export function* blocksOf(compressed: Buffer): Generator<Buffer> {
+function* blocksOf(compressed: Buffer): Generator<Buffer> {
   if (!compressed.subarray(0, FRAME_MAGIC.length).equals(FRAME_MAGIC)) {
     yield compressed
     return
@@ -84,48 +84,19 @@ export function* blocksOf(compressed: Buffer): Generator<Buffer> {
   }
 }
 
-function decompressBlock(block: Buffer, maxBytes: number): Buffer {
+function appendBlock(block: Buffer, output: BlockOutput, maxBytes: number): void {
   const { uncompressedBytes, position } = readUncompressedLength(block)
-  if (uncompressedBytes > maxBytes) throw tooLarge('snappy', maxBytes)
+  const start = output.length
+  if (start + uncompressedBytes > maxBytes) throw tooLarge('snappy', maxBytes)
   if (uncompressedBytes > block.length * EXPANSION_MAX)
     throw corruptStream('snappy', `a block of ${block.length} bytes claims to hold ${uncompressedBytes}`)
-  const output = Buffer.allocUnsafe(uncompressedBytes)
-  let written = 0
-  for (let at = position; at < block.length;) {
-    const tag = block[at++] as number
-    const kind = tag & 3
-    if (kind === 0) {
-      let length = (tag >>> 2) + 1
-      if (length > 60) {
-        const lengthBytes = length - 60
-        if (lengthBytes > block.length - at) throw corruptStream('snappy', 'a length is cut off')
-        length = block.readUIntLE(at, lengthBytes) + 1
-        at += lengthBytes
-      }
-      if (length > block.length - at || length > uncompressedBytes - written)
-        throw corruptStream('snappy', `a literal claims ${length} bytes`)
-      literalCopy(output, written, block, at, length)
-      at += length
-      written += length
-    } else {
-      const offsetBytes = kind === 3 ? 4 : kind
-      if (offsetBytes > block.length - at) throw corruptStream('snappy', 'an offset is cut off')
-      const length = kind === 1 ? ((tag >>> 2) & 7) + 4 : (tag >>> 2) + 1
-      const distance =
-        kind === 3 ? block.readUInt32LE(at) : (block[at] as number) | ((kind === 1 ? tag >>> 5 : (block[at + 1] as number)) << 8)
-      if (distance === 0 || distance > written || length > uncompressedBytes - written)
-        throw corruptStream('snappy', `a copy of ${length} bytes from ${distance} back, ${written} written`)
-      repeatCopy(output, written, distance, length)
-      at += offsetBytes
-      written += length
-    }
-  }
+  output.decode('snappy', block.subarray(position), uncompressedBytes)
+  const written = output.length - start
   if (written !== uncompressedBytes) throw corruptStream('snappy', `a block claims ${uncompressedBytes} bytes and holds ${written}`)
-  return output
 }
 
 /** A block starts with its uncompressed length, as a varint of up to 32 bits. */
-export function readUncompressedLength(block: Buffer): { uncompressedBytes: number; position: number } {
+function readUncompressedLength(block: Buffer): { uncompressedBytes: number; position: number } {
   let uncompressedBytes = 0
   for (let at = 0, factor = 1; at < 5; at++, factor *= 128) {
     const byte = block[at]

@@ -1,36 +1,35 @@
 /**
  * Decompression for a caller that only inspects the output, so that its memory can be reused instead of being garbage collected.
  *
- * LZ4 and Snappy are decoded in WebAssembly memory. gzip and zstd write to one buffer, which is freed before the next is allocated. Any input
- * that fails on these fast paths is passed to `decompressSync`, which therefore decides all errors.
+ * LZ4 and Snappy stay in WebAssembly memory. gzip and zstd write to one buffer, which is freed before the next is allocated. An input that
+ * fails there is passed to `decompressSync`, which therefore decides their errors.
  */
 import { isArrayBuffer } from 'node:util/types'
 import { gunzipSync, zstdDecompressSync } from 'node:zlib'
-import xxHash from 'lz4js/xxh32.js'
 import type { CompressionName } from './compression-codec.ts'
-import { blocksOf as lz4BlocksOf, checkContentBytes, readFrameHeader, type XxHash32 } from './compression-lz4.ts'
-import { blocksOf as snappyBlocksOf, readUncompressedLength } from './compression-snappy.ts'
+import { borrowLz4 } from './compression-lz4.ts'
+import { borrowSnappy } from './compression-snappy.ts'
 import { decompressSync } from './decompress-sync.ts'
-import { type Decoders, FAILED, INPUT_BYTES_MAX, OUTPUT_AT, OUTPUT_BYTES_MAX, openDecoders } from './wasm-decoders.ts'
 import { unsizedFrameOf } from './zstd-frame.ts'
 
 /** Smaller gzip and zstd inputs are decompressed into Node's buffer pool, which is cheaper than allocating and freeing a buffer. */
 const ZLIB_INPUT_BYTES_MIN = 1024
 /** The compression ratio for which the output buffer has room. Pages that are not written cost nothing. */
 const ZLIB_RATIO = 16
+/** Larger output does not use the one buffer. */
+const ZLIB_OUTPUT_BYTES_MAX = 8 * 1024 * 1024
 
-/** Undefined until the first use, and null if this machine cannot run them. */
-let decoders: Decoders | null | undefined
 let zlibOutput: ArrayBuffer | undefined
 
-/** Like `decompressSync`, but the result is valid only until the next call. */
+/** Like `decompressSync`, but the result is valid only until another stream is decompressed. */
 export function decompressBorrowed(name: CompressionName, compressed: Buffer, maxBytes: number): Buffer {
-  return tryFastPath(name, compressed, Math.min(maxBytes, OUTPUT_BYTES_MAX)) ?? decompressSync(name, compressed, maxBytes)
+  if (name === 'lz4') return borrowLz4(compressed, maxBytes)
+  if (name === 'snappy') return borrowSnappy(compressed, maxBytes)
+  return tryZlib(name, compressed, Math.min(maxBytes, ZLIB_OUTPUT_BYTES_MAX)) ?? decompressSync(name, compressed, maxBytes)
 }
 
-function tryFastPath(name: CompressionName, compressed: Buffer, maxBytes: number): Buffer | undefined {
+function tryZlib(name: CompressionName, compressed: Buffer, maxBytes: number): Buffer | undefined {
   try {
-    if (name === 'lz4' || name === 'snappy') return withWasm(name === 'lz4' ? decodeLz4 : decodeSnappy, compressed, maxBytes)
     if (name === 'none' || compressed.length < ZLIB_INPUT_BYTES_MIN) return undefined
     return name === 'gzip' ? withZlib(gunzipSync, compressed, maxBytes) : decodeZstd(compressed, maxBytes)
   } catch {
@@ -52,47 +51,5 @@ function withZlib(decompress: typeof gunzipSync | typeof zstdDecompressSync, com
   const chunkSize = Math.max(2 * Buffer.poolSize, Math.min(compressed.length * ZLIB_RATIO, maxBytes))
   const output = decompress(compressed, { chunkSize, maxOutputLength: maxBytes })
   if (output.buffer.byteLength >= chunkSize && isArrayBuffer(output.buffer)) zlibOutput = output.buffer
-  return output
-}
-
-function withWasm(decode: typeof decodeLz4, compressed: Buffer, maxBytes: number): Buffer | undefined {
-  if (decoders === undefined) decoders = tryOpenDecoders()
-  if (decoders === null) return undefined
-  const end = decode(decoders, compressed, OUTPUT_AT + maxBytes)
-  return end === FAILED ? undefined : decoders.memory.subarray(OUTPUT_AT, end)
-}
-
-function tryOpenDecoders(): Decoders | null {
-  try {
-    return openDecoders()
-  } catch {
-    return null
-  }
-}
-
-function decodeLz4({ memory, lz4 }: Decoders, compressed: Buffer, outputEnd: number): number {
-  const frame = readFrameHeader(xxHash as XxHash32, compressed)
-  let output = OUTPUT_AT
-  for (const { bytes, isStored } of lz4BlocksOf(frame, compressed)) {
-    if (bytes.length > (isStored ? outputEnd - output : INPUT_BYTES_MAX)) return FAILED
-    memory.set(bytes, isStored ? output : 0)
-    const history = frame.isIndependent ? output : OUTPUT_AT
-    output = isStored ? output + bytes.length : lz4(0, bytes.length, output, Math.min(outputEnd, output + frame.blockBytesMax), history)
-    if (output === FAILED) return FAILED
-  }
-  checkContentBytes(frame, output - OUTPUT_AT)
-  return output
-}
-
-function decodeSnappy({ memory, snappy }: Decoders, compressed: Buffer, outputEnd: number): number {
-  let output = OUTPUT_AT
-  for (const block of snappyBlocksOf(compressed)) {
-    const { uncompressedBytes, position } = readUncompressedLength(block)
-    const blockEnd = output + uncompressedBytes
-    if (block.length > INPUT_BYTES_MAX || blockEnd > outputEnd) return FAILED
-    memory.set(block)
-    if (snappy(position, block.length, output, blockEnd, output) !== blockEnd) return FAILED
-    output = blockEnd
-  }
   return output
 }

@@ -2,16 +2,15 @@
  * Decompression for callers that cannot await `loadCodec`. This module loads every decompressor eagerly, so the client does not import it.
  */
 import { gunzipSync, zstdDecompressSync } from 'node:zlib'
-import xxHash from 'lz4js/xxh32.js'
 import { asCodecError, type Codec, type CompressionName, zlibLimits } from './compression.ts'
-import { decompressLz4, type XxHash32 } from './compression-lz4.ts'
-import { decompressSnappy } from './compression-snappy.ts'
+import { borrowLz4, headerChecksum } from './compression-lz4.ts'
+import { borrowSnappy } from './compression-snappy.ts'
 
 const DECOMPRESSORS: Readonly<Record<CompressionName, Codec['decompress']>> = {
   none: (compressed) => compressed,
   gzip: (compressed, maxBytes) => gunzipSync(compressed, zlibLimits(compressed, maxBytes)),
-  snappy: decompressSnappy,
-  lz4: (compressed, maxBytes) => decompressLz4(xxHash as XxHash32, compressed, maxBytes),
+  snappy: (compressed, maxBytes) => Buffer.from(borrowSnappy(compressed, maxBytes)),
+  lz4: (compressed, maxBytes) => Buffer.from(borrowLz4(compressed, maxBytes)),
   zstd: (compressed, maxBytes) => zstdDecompressSync(compressed, zlibLimits(compressed, maxBytes)),
 }
 
@@ -29,6 +28,6 @@ export function decompressLegacyLz4(compressed: Buffer, maxBytes: number): Buffe
   const frame = Buffer.from(compressed)
   const hasContentSize = ((frame[4] ?? 0) & 0x08) !== 0
   const checksumAt = hasContentSize ? 14 : 6
-  if (frame.length > checksumAt) frame[checksumAt] = ((xxHash as XxHash32).hash(0, frame, 4, checksumAt - 4) >>> 8) & 0xff
+  if (frame.length > checksumAt) frame[checksumAt] = headerChecksum(frame, checksumAt)
   return decompressSync('lz4', frame, maxBytes)
 }

@@ -4,7 +4,9 @@
  * Mispredicted branches dominate the cost of decoding. The decoders therefore copy at least 16 bytes regardless of the length, and let the
  * next copy overwrite the excess. Short copies may also precede their bounds check, so each area of the memory is followed by padding.
  */
-import { EXPORT, instantiate, name, PREAMBLE, SECTION, section, sized, TYPE, unsigned } from '../bytes/wasm-encoding.ts'
+import { thrownMessage } from '../../runtime/identity.ts'
+import { EXPORT, instantiate, name, PREAMBLE, SECTION, section, sized, TYPE } from '../bytes/wasm-encoding.ts'
+import { TidemarkError } from '../errors.ts'
 import {
   add,
   and,
@@ -30,13 +32,7 @@ import {
   when,
 } from './wasm-instructions.ts'
 
-const PAGE_BYTES = 64 * 1024
-
-/** The memory holds one compressed block at address 0, and the output of a whole batch. Pages become resident on their first use. */
-export const INPUT_BYTES_MAX: number = 4 * 1024 * 1024
-export const OUTPUT_AT: number = INPUT_BYTES_MAX + PAGE_BYTES
-export const OUTPUT_BYTES_MAX: number = 8 * 1024 * 1024
-const PAGE_COUNT = (OUTPUT_AT + OUTPUT_BYTES_MAX) / PAGE_BYTES + 1
+export const PAGE_BYTES: number = 64 * 1024
 
 /** The result for a block that is empty or malformed, or whose output does not fit. */
 export const FAILED = 0
@@ -48,29 +44,47 @@ export const FAILED = 0
 type BlockDecoder = (input: number, inputEnd: number, output: number, outputEnd: number, history: number) => number
 
 export interface Decoders {
-  readonly memory: Buffer
+  /** Returns the memory, grown to at least that size. Pages become resident on their first use. */
+  memoryOf(bytes: number): Buffer
   readonly lz4: BlockDecoder
   readonly snappy: BlockDecoder
 }
+
+type Exports = Pick<Decoders, 'lz4' | 'snappy'> & { readonly memory: { readonly buffer: ArrayBuffer; grow(pages: number): void } }
 
 const PARAMETERS = [local(0), local(1), local(2), local(3), local(4)] as const
 const VARIABLES = [local(5), local(6), local(7), local(8), local(9), local(10), local(11)] as const
 const [input, inputEnd, output, outputEnd, history] = PARAMETERS
 const [tag, kind, length, extra, distance, from, to] = VARIABLES
 
-/** Throws if the CPU has no vector instructions, or if the memory cannot be reserved. */
 export function openDecoders(): Decoders {
   const bodies = [lz4Block(), snappyBlock()].flatMap((statements) => sized(functionBody(VARIABLES.length, statements)))
   const bytes = Uint8Array.from([
     ...PREAMBLE,
     ...section(SECTION.type, [1, TYPE.func, ...sized(PARAMETERS.map(() => TYPE.i32)), 1, TYPE.i32]),
     ...section(SECTION.function, [2, 0, 0]),
-    ...section(SECTION.memory, [1, 0, ...unsigned(PAGE_COUNT)]),
+    ...section(SECTION.memory, [1, 0, 0]),
     ...section(SECTION.export, [3, ...name('memory'), EXPORT.memory, 0, ...name('lz4'), EXPORT.func, 0, ...name('snappy'), EXPORT.func, 1]),
     ...section(SECTION.code, [2, ...bodies]),
   ])
-  const { memory, lz4, snappy } = instantiate(bytes) as Omit<Decoders, 'memory'> & { memory: { buffer: ArrayBuffer } }
-  return { memory: Buffer.from(memory.buffer), lz4, snappy }
+  const { memory, lz4, snappy } = orInternalError(() => instantiate(bytes) as Exports)
+  let view = Buffer.from(memory.buffer)
+  const memoryOf = (size: number): Buffer => {
+    if (size <= view.length) return view
+    orInternalError(() => memory.grow(Math.ceil((size - view.length) / PAGE_BYTES)))
+    view = Buffer.from(memory.buffer)
+    return view
+  }
+  return { memoryOf, lz4, snappy }
+}
+
+/** A lack of memory must not be mistaken for corrupt data. */
+function orInternalError<Result>(allocate: () => Result): Result {
+  try {
+    return allocate()
+  } catch (cause) {
+    throw new TidemarkError('INTERNAL', `cannot allocate the memory to decompress a batch: ${thrownMessage(cause)}`, { cause })
+  }
 }
 
 function lz4Block(): Code[] {
@@ -113,7 +127,7 @@ function snappyBlock(): Code[] {
     // Keep the low `extra` bytes of the word.
     set(length, and(load(4, input), shiftRight(subtract(0, 1), subtract(32, shiftLeft(extra, 3))))),
     increase(input, extra),
-    failIf(greater(length, INPUT_BYTES_MAX)),
+    failIf(greater(length, inputEnd)),
     increase(length, 1),
     failIfLiteralOverruns(),
   ]
@@ -144,7 +158,7 @@ function copy(): Code[] {
     set(to, output),
     increase(output, length),
     failIf(greater(output, outputEnd)),
-    // Double a short pattern until a vector no longer overlaps its source.
+    // Double a short pattern until 16 bytes no longer overlap their source.
     when(less(gap, 16), [doWhile([copy16(to, from), increase(to, gap)], less(gap, 16))]),
     ...copy32,
     when(greater(length, 32), [doWhile([increase(to, 32), increase(from, 32), ...copy32], less(add(to, 32), output))]),

@@ -8,7 +8,7 @@ type Value = Code | number
 export type Local = readonly [opcode: number, index: number]
 
 const OP = { loop: 0x03, if: 0x04, else: 0x05, end: 0x0b, brIf: 0x0d, return: 0x0f, select: 0x1b, get: 0x20, set: 0x21, const: 0x41 }
-const VECTOR = { prefix: 0xfd, load: 0x00, store: 0x0b }
+const WORD64 = { load: 0x29, store: 0x37 }
 const UNALIGNED = 0
 
 function push(...values: readonly Value[]): Code {
@@ -40,9 +40,10 @@ export function load(bytes: keyof typeof LOAD, address: Value, offset = 0): Code
   return [...push(address), LOAD[bytes], UNALIGNED, offset]
 }
 
-/** Copies 16 bytes from `from + offset` to `to + offset`. */
+/** Copies 16 bytes from `from + offset` to `to + offset`. It uses no vector instructions, which some virtual CPUs lack. */
 export function copy16(to: Value, from: Value, offset = 0): Code {
-  return [...push(to, from), VECTOR.prefix, VECTOR.load, UNALIGNED, offset, VECTOR.prefix, VECTOR.store, UNALIGNED, offset]
+  const read = (at: number): Code => [...push(to, from), WORD64.load, UNALIGNED, at]
+  return [...read(offset + 8), ...read(offset), WORD64.store, UNALIGNED, offset, WORD64.store, UNALIGNED, offset + 8]
 }
 
 export function local(index: number): Local {

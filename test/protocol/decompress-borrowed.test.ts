@@ -1,18 +1,20 @@
-/** Compares the fast paths that validate produced batches with the decompressors that consumers use. */
+/** Compares the fast paths that validate produced batches with the decompressors that consumers use, and with reference decoders. */
 import { execFileSync } from 'node:child_process'
 import { constants, zstdCompressSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
 import { type CompressionName, loadCodec } from '../../protocol/compression/compression.ts'
 import { decompressBorrowed } from '../../protocol/compression/decompress-borrowed.ts'
 import { decompressSync } from '../../protocol/compression/decompress-sync.ts'
-import { INPUT_BYTES_MAX, OUTPUT_AT, OUTPUT_BYTES_MAX } from '../../protocol/compression/wasm-decoders.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { jsonValues } from '../../scripts/bench/json-values.ts'
+import { referenceLz4, referenceSnappy } from './reference-decoders.ts'
 import { fc } from '../support/properties.ts'
 
 const NAMES = ['gzip', 'snappy', 'lz4', 'zstd'] as const
-const LIMIT = 64 * 1024 * 1024
+const MIB = 1024 * 1024
+const LIMIT = 64 * MIB
 const TEXT = Buffer.from(jsonValues(400).join(''))
+const STORED = TEXT.subarray(0, 40)
 const SEEDED = { seed: 1, numRuns: 2000 }
 
 const hex = (text: string): Buffer => Buffer.from(text.replaceAll(' ', ''), 'hex')
@@ -27,7 +29,7 @@ function littleEndian(value: number, bytes: number): Buffer {
 function compare(name: CompressionName, compressed: Buffer, maxBytes = LIMIT): Buffer | string {
   const [expected, actual = ''] = [decompressSync, decompressBorrowed].map((decompress) => {
     try {
-      return decompress(name, compressed, maxBytes)
+      return Buffer.from(decompress(name, compressed, maxBytes))
     } catch (error) {
       if (!TidemarkError.is(error)) throw error
       return `${error.code}: ${error.message}`
@@ -61,7 +63,7 @@ describe.each(NAMES)('%s', (name) => {
     expect(pooled.toString()).toBe('pooled')
   })
 
-  it.each([20, 70_000, OUTPUT_BYTES_MAX, OUTPUT_BYTES_MAX + 1])('enforces a limit of %i bytes exactly', async (bytes) => {
+  it.each([20, 70_000, 8 * MIB, 8 * MIB + 1, 17 * MIB])('enforces a limit of %i bytes exactly', async (bytes) => {
     const compressed = (await loadCodec(name)).compress(Buffer.alloc(bytes, TEXT.subarray(0, 5000)))
     expect(compare(name, compressed, bytes).length).toBe(bytes)
     expect(compare(name, compressed, bytes - 1)).toMatch(/^LIMIT_EXCEEDED/)
@@ -115,7 +117,7 @@ function lz4Block(parts: readonly Sequence[]): Buffer {
 /** A frame with a stored block of 40 bytes, followed by `block`. */
 function lz4Frame(block: Buffer, isLinked: boolean): Buffer {
   const header = hex(`04224d18 ${isLinked ? '4440 5e' : '6440 a7'} 28000080`)
-  return Buffer.concat([header, TEXT.subarray(0, 40), littleEndian(block.length, 4), block, Buffer.alloc(8)])
+  return Buffer.concat([header, STORED, littleEndian(block.length, 4), block, Buffer.alloc(8)])
 }
 
 function snappyBlock(parts: readonly Sequence[]): Buffer {
@@ -139,29 +141,27 @@ function snappyFrame(block: Buffer): Buffer {
 }
 
 it.each([
-  ['lz4', 'linked', lz4Block, (block: Buffer) => lz4Frame(block, true)],
-  ['lz4', 'independent', lz4Block, (block: Buffer) => lz4Frame(block, false)],
-  ['snappy', 'framed', snappyBlock, snappyFrame],
-  ['snappy', 'unframed', snappyBlock, (block: Buffer) => block],
-] as const)(
-  '%s gives the same result for generated %s blocks, and decodes the valid ones in WebAssembly',
-  async (name, _kind, encode, frame) => {
-    let validCount = 0
-    await fc.assert(
-      fc.property(sequences, damages, (parts, damage) => {
-        for (const block of [encode(parts), damaged(encode(parts), damage)]) {
-          const output = compare(name, frame(block))
-          if (typeof output === 'string' || block.length < 3) continue
-          validCount++
-          expect(output.byteOffset).toBe(OUTPUT_AT)
-          compare(name, frame(block), output.length - 1)
-        }
-      }),
-      SEEDED,
-    )
-    expect(validCount).toBeGreaterThan(SEEDED.numRuns / 5)
-  },
-)
+  ['lz4', 'linked', lz4Block, (block: Buffer) => lz4Frame(block, true), (block: Buffer) => referenceLz4(block, STORED, true)],
+  ['lz4', 'independent', lz4Block, (block: Buffer) => lz4Frame(block, false), (block: Buffer) => referenceLz4(block, STORED, false)],
+  ['snappy', 'framed', snappyBlock, snappyFrame, (block: Buffer) => referenceSnappy(block, Buffer.from('abc'))],
+  ['snappy', 'unframed', snappyBlock, (block: Buffer) => block, (block: Buffer) => referenceSnappy(block, Buffer.alloc(0))],
+] as const)('%s agrees with the reference decoder on generated %s blocks', async (name, _kind, encode, frame, reference) => {
+  let validCount = 0
+  await fc.assert(
+    fc.property(sequences, damages, (parts, damage) => {
+      for (const block of [encode(parts), damaged(encode(parts), damage)]) {
+        const output = compare(name, frame(block))
+        if (block.length < 3) continue
+        expect(typeof output === 'string' ? undefined : output.toString('hex')).toBe(reference(block)?.toString('hex'))
+        if (typeof output === 'string') continue
+        validCount++
+        compare(name, frame(block), output.length - 1)
+      }
+    }),
+    SEEDED,
+  )
+  expect(validCount).toBeGreaterThan(SEEDED.numRuns / 5)
+})
 
 it.each([
   ['snappy', 'a literal length that wraps to zero', hex('01 fc ffffffff 00 61')],
@@ -175,13 +175,25 @@ it.each([
   expect(compare(name, compressed)).toMatch(/^CORRUPT_BATCH/)
 })
 
-it('decompresses a Snappy block that is larger than the input area', () => {
-  const literal = Buffer.alloc(2 * INPUT_BYTES_MAX, TEXT)
+it('decompresses a Snappy block of 8 MiB', () => {
+  const literal = Buffer.alloc(8 * MIB, TEXT)
   expect(compare('snappy', Buffer.concat([hex('80808004 fc ffff7f00'), literal])).length).toBe(literal.length)
 })
 
-it('decompresses on a machine that cannot provide the WebAssembly memory', () => {
-  const module = new URL('../../protocol/compression/decompress-borrowed.ts', import.meta.url)
-  const script = `import('${module.href}').then((m) => process.stdout.write(m.decompressBorrowed('snappy', Buffer.from('0308616263', 'hex'), 9)))`
-  expect(execFileSync(process.execPath, ['--wasm-max-mem-pages=128', '-e', script], { encoding: 'utf8' })).toBe('abc')
+it.each(['lz4', 'snappy'] as const)('%s keeps the chunks of interleaved streams intact', async (name) => {
+  const codec = await loadCodec(name)
+  const plain = Buffer.alloc(MIB, TEXT)
+  const [whole, chunks] = [codec.decompress(codec.compress(plain), LIMIT), [] as Buffer[]]
+  for await (const chunk of codec.decompressChunks(codec.compress(plain))) {
+    chunks.push(chunk)
+    decompressBorrowed(name, codec.compress(Buffer.alloc(MIB, 'other')), LIMIT)
+  }
+  expect([whole.equals(plain), Buffer.concat(chunks).equals(plain)]).toEqual([true, true])
+})
+
+it('does not report a lack of WebAssembly memory as corrupt data', () => {
+  const module = new URL('../../protocol/compression/compression.ts', import.meta.url)
+  const script = `import('${module.href}').then((m) => m.loadCodec('lz4'))
+    .then((lz4) => lz4.decompress(lz4.compress(Buffer.alloc(9e6)), 9e6)).catch((error) => console.log(error.code))`
+  expect(execFileSync(process.execPath, ['--wasm-max-mem-pages=128', '-e', script], { encoding: 'utf8' })).toBe('INTERNAL\n')
 })
