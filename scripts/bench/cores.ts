@@ -5,8 +5,8 @@ import { connect, type Producer, type Tidemark } from '../../client/index.ts'
 import { nodeCountFor } from '../../controller/metadata/machines.ts'
 import { MachineProcess } from '../../test/support/machine-process.ts'
 import { reservePorts } from '../../test/support/ports.ts'
-import { runTool } from '../tools.ts'
 import {
+  buildPackage,
   type Case,
   cpuPercent,
   inDirectory,
@@ -29,7 +29,7 @@ const RECORDS = { bytes: 1024, count: (512 * MIB) / 1024 }
 export const cores: Case = {
   name: 'cores',
   run: async () => {
-    if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+    buildPackage()
     return withMachine(FOUR_NODES, async (four) => [...(await idleCost(four)), ...(await withMachine(1, (one) => produceCost(four, one)))])
   },
 }

@@ -9,10 +9,10 @@ import { connect } from '../../client/index.ts'
 import { nodeClock } from '../../runtime/node.ts'
 import { freePort, NodeProcess } from '../../test/support/node-process.ts'
 import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
-import { runTool } from '../tools.ts'
 import { heapOfEach } from './heap.ts'
 import { park, parkMany } from './parked.ts'
 import {
+  buildPackage,
   type Case,
   cpuPercent,
   differenceResult,
@@ -36,7 +36,7 @@ export const startUp: Case = {
   name: 'start-up',
   run: () =>
     inDirectory(async (directory) => {
-      if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+      buildPackage()
       const dataDir = join(directory, 'data')
       const first = await NodeProcess.start(dataDir)
       const tm = await connect(first.address)
@@ -120,7 +120,7 @@ const SAMPLE_COUNT = 5
 export const idleMemory: Case = {
   name: 'idle memory',
   run: async () => {
-    if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+    buildPackage()
     const results: Result[] = []
     for (const [name, sources] of Object.entries({ '': root, ', package': join(root, 'dist') })) {
       const samples: (readonly [number, number])[] = []

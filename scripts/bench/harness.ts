@@ -3,8 +3,10 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, type Tidemark } from '../../client/index.ts'
 import { NodeProcess } from '../../test/support/node-process.ts'
+import { runTool } from '../tools.ts'
 import { nextTurn } from './turns.ts'
 
 /** One row of the report: tidemark's measurement and a baseline from the same run. */
@@ -66,6 +68,10 @@ export async function timed(work: () => Promise<unknown>): Promise<number> {
   return performance.now() - startedMs
 }
 
+export function buildPackage(): void {
+  if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+}
+
 /** Runs `work` with an empty directory. */
 export async function inDirectory<T>(work: (directory: string) => Promise<T>): Promise<T> {
   const directory = await mkdtemp(join(tmpdir(), 'tidemark-bench-'))
@@ -103,11 +109,11 @@ export function cpuSeconds(pid: number): number {
   return threads.reduce((sum, thread) => sum + Number(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, 'utf8').split(' ')[0]), 0) / 1e9
 }
 
-/** Idle time after which a node has released its start-up memory, which would otherwise distort measurements. */
+/** Idle time after which a node has finished the work that follows its start, which would otherwise distort measurements. */
 const SETTLED_MS = 4000
 
 export function settled(): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, SETTLED_MS))
+  return sleep(SETTLED_MS)
 }
 
 const WATCH_SECONDS = 5
@@ -115,7 +121,7 @@ const WATCH_SECONDS = 5
 /** The CPU usage of each process over the next `WATCH_SECONDS`, in percent of a core. */
 export async function cpuPercent(...pids: readonly number[]): Promise<number[]> {
   const before = pids.map(cpuSeconds)
-  await new Promise((resolve) => setTimeout(resolve, WATCH_SECONDS * 1000))
+  await sleep(WATCH_SECONDS * 1000)
   return pids.map((pid, at) => ((cpuSeconds(pid) - (before[at] as number)) / WATCH_SECONDS) * 100)
 }
 

@@ -11,6 +11,7 @@ import { promisify } from 'node:util'
 import { startTidemark } from '../../testing/index.ts'
 import { countOf, flagsOf } from '../flags.ts'
 import { root } from '../tools.ts'
+import { median } from './harness.ts'
 
 const runs = countOf('runs', flagsOf({ options: { runs: { type: 'string', default: '15' } } }).values.runs, 1)
 
@@ -50,8 +51,4 @@ async function cpuMs(code: string): Promise<number> {
   })()`
   const env = { ...process.env, NODE_DISABLE_COMPILE_CACHE: '1' }
   return Number((await promisify(execFile)(process.execPath, ['-e', program], { cwd: root, env })).stdout)
-}
-
-function median(values: readonly number[]): number {
-  return values.toSorted((a, b) => a - b)[values.length >> 1] ?? Number.NaN
 }

@@ -29,7 +29,7 @@ import { PUBLISHED } from './published-cases.ts'
 import { queue } from './queues.ts'
 import { recovery } from './recovery.ts'
 import { idlePartitions, replication } from './replication.ts'
-import { beginReport, line, publish, table, writeReport } from './report.ts'
+import { beginReport, line, saveReport, table } from './report.ts'
 import { restorePoint } from './restore-points.ts'
 import { routes } from './routes.ts'
 import { schemaLookup } from './schema-lookup.ts'
@@ -95,5 +95,4 @@ for (const { name, run } of chosen) {
 }
 const found = report.finish({ results })
 console.log(`\n${table(results)}`)
-if (values.json !== undefined) writeReport(values.json, found)
-if (values.publish === true) publish('nodes', found)
+saveReport('nodes', found, values)

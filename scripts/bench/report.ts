@@ -99,9 +99,17 @@ export const PAGE_REPORTS = [
   'cluster',
 ] as const
 export type PageReport = (typeof PAGE_REPORTS)[number]
+type PublishedReport = PageReport | 'scale' | 'degraded'
+
+/** Prints the machine's load during a run, and stores the report as the flags `--json` and `--publish` request. */
+export function saveReport(name: PublishedReport, report: Machine, flags: { readonly json?: string; readonly publish?: boolean }): void {
+  console.log(`\nload ${report.load.before.toFixed(1)} before, ${report.load.after.toFixed(1)} after`)
+  if (flags.json !== undefined) writeReport(flags.json, report)
+  if (flags.publish === true) publish(name, report)
+}
 
 /** Stores a complete run in docs/benchmarks/. */
-export function publish(name: PageReport | 'scale' | 'degraded', report: Machine): void {
+export function publish(name: PublishedReport, report: Machine): void {
   writeReport(publishedPath(name), report)
   // The file is committed, and lint checks its format.
   if (!runTool('biome', 'format', '--write', publishedPath(name))) process.exitCode = 1

@@ -16,7 +16,7 @@ import { heapOfEach } from './heap.ts'
 import { parkMany } from './parked.ts'
 import { type Plot, svgOf } from './plot.ts'
 import { recoveryTimes } from './recovery.ts'
-import { beginReport, publish, show, writeReport } from './report.ts'
+import { beginReport, saveReport, show } from './report.ts'
 import { fill, produceMbs } from './workload.ts'
 
 type Point = Plot['points'][number]
@@ -248,9 +248,7 @@ for (const { name, measure, ...labels } of STUDIES) {
   console.log(`${name}, ${labels.y}: ${pointsText(points)}`)
 }
 const found = report.finish({ plots })
-console.log(`load ${found.load.before.toFixed(1)} before, ${found.load.after.toFixed(1)} after`)
-if (values.json !== undefined) writeReport(values.json, found)
-if (values.publish === true) publish('scale', found)
+saveReport('scale', found, values)
 
 function pointsText(points: readonly Point[]): string {
   return points.map(({ x, y }) => `${x.toLocaleString('en')}: ${show(y)}`).join(', ')

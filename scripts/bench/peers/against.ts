@@ -13,8 +13,8 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { countOf, flagsOf, refuse } from '../../flags.ts'
-import { root, runTool } from '../../tools.ts'
-import { inDirectory } from '../harness.ts'
+import { root } from '../../tools.ts'
+import { buildPackage, inDirectory } from '../harness.ts'
 import { markdown, summaryOf } from '../report.ts'
 import { JavaCluster } from './java-cluster.ts'
 import { JavaProgram, kafka } from './kafka.ts'
@@ -38,8 +38,7 @@ const seconds = countOf('seconds', values.seconds, 1)
 const other = positionals[0] ?? refuse('name the directory of the other checkout')
 if (!existsSync(join(other, 'dist'))) refuse(`${other} has no build; run "npm run build" there`)
 if (kafka.version() === undefined) refuse("Kafka's Java client is not installed; see scripts/bench/peers/README.md")
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
-if (values['no-build'] !== true && !runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+if (values['no-build'] !== true) buildPackage()
 
 const client = new JavaProgram('ClusterLoad.java')
 // Otherwise the first cluster would share the cores with the client's JIT compiler.

@@ -10,9 +10,8 @@ import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { countOf, flagsOf, knownOf, refuse } from '../../flags.ts'
-import { runTool } from '../../tools.ts'
-import { median, type Result, ratioResult } from '../harness.ts'
-import { beginReport, publish, show, table, textOfRange, writeReport } from '../report.ts'
+import { buildPackage, median, ratioResult, type Result } from '../harness.ts'
+import { beginReport, saveReport, show, table, textOfRange } from '../report.ts'
 import { type AmqpBroker, startRabbitMqBroker, startTidemarkBroker } from './amqp-brokers.ts'
 import { celery, declareQuorumQueue, type Measurement, perfTest, temporaryQueues } from './amqp-loads.ts'
 import { JavaProgram } from './kafka.ts'
@@ -45,8 +44,7 @@ const warmUpRounds = countOf('warm-up', values['warm-up'], 0)
 const seconds = countOf('seconds', values.seconds, 1)
 if (parts.includes('perf-test') && !existsSync(JARS)) refuse('PerfTest is not installed; see scripts/bench/peers/README.md')
 if (parts.includes('celery') && !existsSync(values.python)) refuse('Celery is not installed; see scripts/bench/peers/README.md')
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
-if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+buildPackage()
 
 const report = beginReport()
 console.log(`${report.heading}; cluster size ${nodeCount}`)
@@ -67,8 +65,7 @@ if (parts.includes('celery')) results.push(...(await compare(QUEUE_TYPES.map((ty
 if (parts.includes('temporary')) results.push(...(await compare([temporaryQueues])))
 console.log(`\n${table(results)}`)
 const found = report.finish({ nodeCount, results })
-if (values.json !== undefined) writeReport(values.json, found)
-if (values.publish === true) publish(nodeCount === 1 ? 'amqp' : 'amqp-cluster', found)
+saveReport(nodeCount === 1 ? 'amqp' : 'amqp-cluster', found, values)
 process.exit()
 
 /** The brokers take turns, and each round connects to the next node. The warm-up uses only the first load. */

@@ -10,8 +10,8 @@ import { mkdtempSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { countOf, flagsOf, refuse } from '../../flags.ts'
-import { root, runTool } from '../../tools.ts'
-import { inDirectory, median } from '../harness.ts'
+import { root } from '../../tools.ts'
+import { buildPackage, inDirectory, median } from '../harness.ts'
 import { beginReport } from '../report.ts'
 import { KafkaTools, kafka } from './kafka.ts'
 import { type Client, type Peer, type ServerProcess, turns } from './peer.ts'
@@ -44,9 +44,7 @@ const warmRounds = countOf('warm-rounds', values['warm-rounds'])
 const load = { recordCount: countOf('records', values.records, 1), recordBytes: countOf('size', values.size, 1), batchBytes: 256 * 1024 }
 if (kafka.version() === undefined) refuse('Apache Kafka is not installed; see scripts/bench/peers/README.md')
 
-// A process that is killed by a signal does not emit `exit`, which would leave the servers running.
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
-if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+buildPackage()
 const report = beginReport()
 console.log(`${report.heading}\nApache Kafka: ${kafka.version()}`)
 console.log(`${load.recordCount} records of ${load.recordBytes} bytes, ${values.fsync ? 'with' : 'without'} fsync`)

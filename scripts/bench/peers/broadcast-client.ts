@@ -2,9 +2,8 @@
  * The publisher and the subscribers of the broadcast comparison, each with the server's Node.js client in a child process. This file is
  * also that process: `node broadcast-client.ts <library> <port>`. A message carries its send time on the machine's monotonic clock.
  */
-import { fork } from 'node:child_process'
-import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { type ChildCalls, forkCalls, serveCalls } from './child-calls.ts'
 
 const MESSAGE_BYTES = 100
 
@@ -91,38 +90,11 @@ class Calls {
   }
 }
 
-export interface BroadcastClient {
-  call<Name extends keyof Calls>(name: Name, ...args: Parameters<Calls[Name]>): Promise<Awaited<ReturnType<Calls[Name]>>>
-  close(): void
-}
-
-export async function broadcastClient(library: BroadcastLibrary, port: number): Promise<BroadcastClient> {
-  const child = fork(import.meta.filename, [library, String(port)])
-  const ended = once(child, 'exit').then(() => [{ error: 'the client process exited' }])
-  const response = async (): Promise<never> => {
-    const [{ result, error }] = (await Promise.race([once(child, 'message'), ended])) as [{ result: never; error?: string }]
-    if (error !== undefined) throw new Error(`${library}: ${error}`)
-    return result
-  }
-  await response()
-  return {
-    call(name, ...args) {
-      child.send([name, ...args])
-      return response()
-    },
-    close: () => void child.kill(),
-  }
+export function broadcastClient(library: BroadcastLibrary, port: number): Promise<ChildCalls<Calls>> {
+  return forkCalls(import.meta.filename, library, port)
 }
 
 if (import.meta.main) {
-  process.once('disconnect', () => process.exit())
   const [library, port] = process.argv.slice(2)
-  const calls = new Calls(await LIBRARIES[library as BroadcastLibrary](Number(port)))
-  process.on('message', ([name, ...args]: [keyof Calls, ...unknown[]]) => {
-    ;(Reflect.apply(calls[name], calls, args) as Promise<unknown>).then(
-      (result) => process.send?.({ result }),
-      (error: unknown) => process.send?.({ error: String((error as Error).stack) }),
-    )
-  })
-  process.send?.({})
+  serveCalls(async () => new Calls(await LIBRARIES[library as BroadcastLibrary](Number(port))))
 }

@@ -6,9 +6,8 @@
  * README.md describes how to install Redis, and the method.
  */
 import { countOf, flagsOf, refuse } from '../../flags.ts'
-import { runTool } from '../../tools.ts'
-import { inDirectory, percentile, type Result, ratioResult } from '../harness.ts'
-import { beginReport, publish, table, writeReport } from '../report.ts'
+import { buildPackage, inDirectory, percentile, ratioResult, type Result } from '../harness.ts'
+import { beginReport, saveReport, table } from '../report.ts'
 import type { BroadcastLibrary } from './broadcast-client.ts'
 import { LOADS, type Load, openChannel, type Server } from './broadcast-loads.ts'
 import { type Peer, startPeer, turns } from './peer.ts'
@@ -22,8 +21,7 @@ const { values } = flagsOf({
 })
 const rounds = countOf('rounds', values.rounds, 1)
 if (redis.version() === undefined) refuse('redis-server is not installed; see scripts/bench/peers/README.md')
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
-if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+buildPackage()
 
 const report = beginReport()
 console.log(report.heading)
@@ -36,9 +34,7 @@ const results = await inDirectory(async (directory) => {
 })
 const found = report.finish({ results })
 console.log(`\n${table(results)}`)
-console.log(`\nload ${found.load.before.toFixed(1)} before, ${found.load.after.toFixed(1)} after`)
-if (values.json !== undefined) writeReport(values.json, found)
-if (values.publish === true) publish('broadcast', found)
+saveReport('broadcast', found, values)
 process.exit()
 
 async function start(library: BroadcastLibrary, directory: string): Promise<Server & { readonly stop: () => Promise<void> }> {

@@ -11,9 +11,8 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { awsEnvironment } from '../../../test/support/aws-environment.ts'
 import { countOf, flagsOf, refuse } from '../../flags.ts'
-import { runTool } from '../../tools.ts'
-import { inDirectory, median, ratioResult } from '../harness.ts'
-import { beginReport, publish, table, writeReport } from '../report.ts'
+import { buildPackage, inDirectory, median, ratioResult } from '../harness.ts'
+import { beginReport, saveReport, table } from '../report.ts'
 import { startPeer, turns } from './peer.ts'
 import { rabbitmq } from './rabbitmq.ts'
 import { tidemark, untilReady } from './tidemark.ts'
@@ -37,8 +36,7 @@ const { values } = flagsOf({
 const [rounds, tasks] = [countOf('rounds', values.rounds, 1), countOf('tasks', values.tasks, 1)]
 if (!existsSync(PYTHON)) refuse('Celery is not installed; see scripts/bench/peers/README.md')
 if (rabbitmq.version() === undefined) refuse('RabbitMQ is not installed; see scripts/bench/peers/README.md')
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
-if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+buildPackage()
 
 const report = beginReport()
 console.log(report.heading)
@@ -77,6 +75,5 @@ const results = PHASES.map(([phase, name]) => {
 })
 const found = report.finish({ results })
 console.log(`\n${table(results)}`)
-if (values.json !== undefined) writeReport(values.json, found)
-if (values.publish === true) publish('celery', found)
+saveReport('celery', found, values)
 process.exit()

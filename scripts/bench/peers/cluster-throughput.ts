@@ -10,8 +10,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { countOf, flagsOf, knownOf, refuse } from '../../flags.ts'
-import { runTool } from '../../tools.ts'
-import { inDirectory } from '../harness.ts'
+import { buildPackage, inDirectory } from '../harness.ts'
 import { jsonValues } from '../json-values.ts'
 import { beginReport, markdown, summaryOf } from '../report.ts'
 import { hasLevelledOff } from '../warm-up.ts'
@@ -47,8 +46,7 @@ const warmSecondsMax = countOf('warm-seconds-max', values['warm-seconds-max'])
 const rounds = countOf('rounds', values.rounds, 1)
 const seconds = countOf('seconds', values.seconds, 1)
 const kafkaVersion = kafka.version() ?? refuse('Apache Kafka is not installed; see scripts/bench/peers/README.md')
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
-if (values['no-build'] !== true && !runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+if (values['no-build'] !== true) buildPackage()
 
 console.log(`${beginReport().heading}\nApache Kafka: ${kafkaVersion}`)
 const client = new JavaProgram('ClusterLoad.java')

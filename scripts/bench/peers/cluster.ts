@@ -9,8 +9,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type ClusterMetric, type ClusterResults, type ClusterSubject, clusterTable, LATENCY_RANKS } from '../../cluster-tables.ts'
 import { countOf, flagsOf, refuse } from '../../flags.ts'
-import { runTool } from '../../tools.ts'
-import { inDirectory, percentile } from '../harness.ts'
+import { buildPackage, inDirectory, percentile } from '../harness.ts'
 import { beginReport, publish } from '../report.ts'
 import { warmUp } from '../warm-up.ts'
 import { JavaCluster } from './java-cluster.ts'
@@ -49,9 +48,7 @@ const kafkaVersion = kafka.version() ?? refuse('Apache Kafka is not installed; s
 if (values.publish === true && (values['no-failover'] === true || values['no-warm-up'] === true || rounds < 5))
   refuse('only a whole run of five rounds or more, after a warm-up, can be published')
 
-// A process that is killed by a signal does not emit `exit`, which would leave the servers running.
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
-if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+buildPackage()
 const report = beginReport()
 console.log(`${report.heading}\nApache Kafka: ${kafkaVersion}`)
 const results: ClusterResults = {}

@@ -11,8 +11,7 @@ import { mkdtempSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { countOf, flagsOf, refuse } from '../../flags.ts'
-import { runTool } from '../../tools.ts'
-import { inDirectory, median, timed } from '../harness.ts'
+import { buildPackage, inDirectory, median, timed } from '../harness.ts'
 import { jsonValues } from '../json-values.ts'
 import { beginReport } from '../report.ts'
 import { KafkaTools, kafka } from './kafka.ts'
@@ -54,9 +53,7 @@ const codecs = values.codecs.split(',')
 if (kafka.version() === undefined || outputOf('kcat', '-V') === undefined)
   refuse('Apache Kafka or kcat is not installed; see scripts/bench/peers/README.md')
 
-// A process that is killed by a signal does not emit `exit`, which would leave the servers running.
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
-if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+buildPackage()
 console.log(`${beginReport().heading}\nApache Kafka: ${kafka.version()}`)
 await inDirectory(measureAll)
 process.exit()

@@ -10,9 +10,9 @@ import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { countOf, flagsOf, knownOf, refuse } from '../../flags.ts'
-import { root, runTool } from '../../tools.ts'
-import { inDirectory, median } from '../harness.ts'
-import { beginReport, markdown, publish, show, writeReport } from '../report.ts'
+import { root } from '../../tools.ts'
+import { buildPackage, inDirectory, median } from '../harness.ts'
+import { beginReport, markdown, saveReport, show } from '../report.ts'
 import { type SteadyClient, startKafkaClient, startTidemarkClient, type Workload } from './degraded-clients.ts'
 import { FAULTS, type Fault, type Measurements } from './degraded-faults.ts'
 import { kafka, kafkaNodes } from './kafka.ts'
@@ -55,9 +55,7 @@ const kafkaVersion = systems.includes(KAFKA)
 if (values.publish === true && (values.systems ?? values.faults) !== undefined)
   refuse('only a run of all systems and faults can be published')
 
-// A process that is killed by a signal does not emit `exit`, which would leave the servers running.
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
-if (systems.some(({ name }) => name === 'tidemark') && !runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+if (systems.some(({ name }) => name === 'tidemark')) buildPackage()
 const report = beginReport()
 console.log(report.heading)
 /** The milliseconds of each round, by metric and system. Null means no recovery within `limitSeconds`. */
@@ -75,8 +73,7 @@ const rows = Object.entries(results).map(([metric, bySystem]) => [metric, ...nam
 console.log(`\n${markdown(['one of three nodes', ...names], rows)}`)
 const checkoutCode = other === undefined ? undefined : outputOf('git', '-C', other, 'rev-parse', '--short', 'HEAD')?.trim()
 const found = report.finish({ kafkaVersion, checkoutCode, limitSeconds, results })
-if (values.json !== undefined) writeReport(values.json, found)
-if (values.publish === true) publish('degraded', found)
+saveReport('degraded', found, values)
 process.exit()
 
 function tidemarkOf(name: string, checkout: string): System {

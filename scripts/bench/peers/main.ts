@@ -7,9 +7,8 @@
  */
 import { countOf, flagsOf, refuse } from '../../flags.ts'
 import { peerTable } from '../../performance-tables.ts'
-import { runTool } from '../../tools.ts'
-import { inDirectory } from '../harness.ts'
-import { beginReport, publish, writeReport } from '../report.ts'
+import { buildPackage, inDirectory } from '../harness.ts'
+import { beginReport, saveReport } from '../report.ts'
 import { COLUMNS, Comparison } from './comparison.ts'
 
 const { values } = flagsOf({
@@ -25,9 +24,7 @@ const rounds = countOf('rounds', values.rounds, 1)
 const seconds = countOf('seconds', values.seconds, 1)
 if (values.publish === true && (values.only !== '' || rounds < 5)) refuse('only a whole run of five rounds or more can be published')
 
-// A process that is killed by a signal does not emit `exit`, which would leave the servers running.
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
-if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+buildPackage()
 const report = beginReport()
 console.log(report.heading)
 const columns = COLUMNS.filter(({ name }) => name.toLowerCase().includes(values.only.toLowerCase()))
@@ -40,7 +37,5 @@ const figures = await inDirectory((directory) => new Comparison(installed, direc
 const servers = installed.map(({ name, peer }) => ({ column: name, version: peer.version() ?? '', syncing: peer.syncing }))
 const found = report.finish({ servers, figures })
 console.log(`\n${peerTable(found, 'with ranges')}`)
-console.log(`\nload ${found.load.before.toFixed(1)} before, ${found.load.after.toFixed(1)} after`)
-if (values.json !== undefined) writeReport(values.json, found)
-if (values.publish === true) publish('peers', found)
+saveReport('peers', found, values)
 process.exit()

@@ -13,8 +13,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import kafkajs from 'kafkajs'
 import { connect } from '../../../client/index.ts'
 import { countOf, flagsOf, knownOf, refuse } from '../../flags.ts'
-import { runTool } from '../../tools.ts'
-import { median, percentile } from '../harness.ts'
+import { buildPackage, median, percentile } from '../harness.ts'
 import { markdown, show, textOfRange } from '../report.ts'
 import { warmUp } from '../warm-up.ts'
 import { valuesOf } from '../workload.ts'
@@ -45,8 +44,7 @@ const CPU = 'CPU time of the copier and the node, s/GB'
 
 if (kafka.version() === undefined || !existsSync(MIRROR_MAKER_LIBRARIES))
   refuse('Kafka or MirrorMaker is not installed; see scripts/bench/peers/README.md')
-if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
+buildPackage()
 const directory = mkdtempSync(join(tmpdir(), 'tidemark-mirror-'))
 const payloads = join(directory, 'values')
 writeFileSync(payloads, valuesOf(RECORD_BYTES).join('\n'))

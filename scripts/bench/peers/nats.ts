@@ -4,8 +4,7 @@ import { join } from 'node:path'
 import { jetstream, jetstreamManager } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
 import { freePort } from '../../../test/support/node-process.ts'
-import type { Library } from './node-client.ts'
-import { batched, outputOf, type Peer, ServerProcess } from './peer.ts'
+import { batched, outputOf, type Library, type Peer, ServerProcess } from './peer.ts'
 
 /** The server's maximum batch size. Without batches, each message has its own fsync, which is 25 times slower with 4,000 in flight. */
 const BATCH_MESSAGES_MAX = 1000

@@ -16,8 +16,7 @@ import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import { freePort } from '../../../test/support/node-process.ts'
 import { RawClient } from '../../../test/support/raw-kafka-client.ts'
 import { countOf, flagsOf } from '../../flags.ts'
-import { runTool } from '../../tools.ts'
-import { inDirectory, timed } from '../harness.ts'
+import { buildPackage, inDirectory, timed } from '../harness.ts'
 import { markdown, summaryOf } from '../report.ts'
 import { batched, type Launch, ServerProcess, turns } from './peer.ts'
 import { tidemarkNodes, untilReady } from './tidemark.ts'
@@ -61,8 +60,7 @@ const builder = new BatchBuilder()
 for (let at = 0; at < batchRecords; at++)
   builder.append(Buffer.from(`key-${at}`), crypto.getRandomValues(Buffer.alloc(RECORD_BYTES)), Date.now())
 
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
-if (values['no-build'] !== true && !runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+if (values['no-build'] !== true) buildPackage()
 await inDirectory(compare)
 process.exit()
 

@@ -51,6 +51,21 @@ export interface Client {
   close(): unknown
 }
 
+/** The operations of a client library, without timing. */
+export interface Library {
+  createTopic(topic: string, isDurable: boolean): Promise<unknown>
+  deleteTopic(topic: string): Promise<unknown>
+  /** Resolves when all records are acknowledged. */
+  produce(topic: string, load: Load, values: readonly Buffer[]): Promise<unknown>
+  /** Reads `count` records from the start of the topic. */
+  consume(topic: string, count: number): Promise<unknown>
+  /** Resolves when the record is acknowledged. */
+  send(topic: string, value: Buffer): Promise<unknown>
+}
+
+// A process that is killed by a signal does not emit `exit`, which would leave the servers running.
+for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
+
 /** A server process and its descendants. */
 export class ServerProcess {
   readonly #child: ChildProcess

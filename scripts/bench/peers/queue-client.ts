@@ -3,9 +3,8 @@
  * <library> <port>`. There are 100 workers with up to ten jobs each, and every job is acknowledged. The `-add` and `-round-trip` variants
  * have one job in flight instead.
  */
-import { fork } from 'node:child_process'
-import { once } from 'node:events'
 import { valuesOf } from '../workload.ts'
+import { forkCalls, serveCalls } from './child-calls.ts'
 
 const WORKERS = 100
 const JOBS_EACH = 10
@@ -323,35 +322,20 @@ export interface QueueClient {
 }
 
 export async function queueClient(library: QueueLibrary, port: number): Promise<QueueClient> {
-  const child = fork(import.meta.filename, [library, String(port)])
-  const ended = once(child, 'exit').then(() => [{ error: 'the client ended' }])
-  await once(child, 'message')
-  return {
-    async run(queue, count) {
-      child.send([queue, count])
-      const [answer] = (await Promise.race([once(child, 'message'), ended])) as [{ ms?: number; error?: string }]
-      if (answer.ms === undefined) throw new Error(`${library}: ${answer.error}`)
-      return (count / answer.ms) * 1000
-    },
-    close: () => void child.kill(),
-  }
+  const { call, close } = await forkCalls<Pick<QueueClient, 'run'>>(import.meta.filename, library, port)
+  return { run: (queue, count) => call('run', queue, count), close }
 }
 
 if (import.meta.main) {
-  process.once('disconnect', () => process.exit())
   const [library, port] = process.argv.slice(2)
-  let opened: Promise<Run> | undefined
-  process.on('message', ([queue, count]: [string, number]) => {
-    const work = async (): Promise<number> => {
-      const run = await (opened ??= LIBRARIES[library as QueueLibrary](Number(port)))
-      const startedMs = performance.now()
-      const ms = await run(queue, count)
-      return typeof ms === 'number' ? ms : performance.now() - startedMs
+  serveCalls(async () => {
+    const run = await LIBRARIES[library as QueueLibrary](Number(port))
+    return {
+      async run(queue: string, count: number) {
+        const startedMs = performance.now()
+        const ms = await run(queue, count)
+        return (count / (typeof ms === 'number' ? ms : performance.now() - startedMs)) * 1000
+      },
     }
-    work().then(
-      (ms) => process.send?.({ ms }),
-      (error: unknown) => process.send?.({ error: String((error as Error).stack) }),
-    )
   })
-  process.send?.('ready')
 }

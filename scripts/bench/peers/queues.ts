@@ -11,9 +11,8 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { countOf, flagsOf, refuse } from '../../flags.ts'
 import { queueTable } from '../../performance-tables.ts'
-import { runTool } from '../../tools.ts'
-import { inDirectory } from '../harness.ts'
-import { beginReport, publish, writeReport } from '../report.ts'
+import { buildPackage, inDirectory } from '../harness.ts'
+import { beginReport, saveReport } from '../report.ts'
 import { nats } from './nats.ts'
 import type { Peer, ServerProcess } from './peer.ts'
 import { type QueueClient, queueClient, type QueueLibrary } from './queue-client.ts'
@@ -51,8 +50,7 @@ const { values } = flagsOf({
 const rounds = countOf('rounds', values.rounds, 1)
 const jobs = countOf('jobs', values.jobs, 1)
 if (values.publish === true && values.only !== '') refuse('--publish requires a run of all servers; remove --only')
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
-if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+buildPackage()
 
 const report = beginReport()
 console.log(report.heading)
@@ -100,7 +98,5 @@ await inDirectory(async (directory) => {
 })
 const found = report.finish({ jobs, figures })
 console.log(`\n${queueTable(found, 'with ranges')}`)
-console.log(`\nload ${found.load.before.toFixed(1)} before, ${found.load.after.toFixed(1)} after`)
-if (values.json !== undefined) writeReport(values.json, found)
-if (values.publish === true) publish(values.results === true ? 'job-results' : 'queues', found)
+saveReport(values.results === true ? 'job-results' : 'queues', found, values)
 process.exit()

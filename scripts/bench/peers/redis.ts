@@ -4,8 +4,7 @@ import { promisify } from 'node:util'
 import { createClient, RESP_TYPES } from 'redis'
 import { freePort } from '../../../test/support/node-process.ts'
 import { valuesOf } from '../workload.ts'
-import type { Library } from './node-client.ts'
-import { batched, type Client, outputOf, type Peer, ServerProcess } from './peer.ts'
+import { batched, type Client, outputOf, type Library, type Peer, ServerProcess } from './peer.ts'
 
 /** The number of `redis-benchmark` connections. Each has one batch in flight, so five match the in-flight requests of a Kafka producer. */
 const CONNECTIONS = 5

@@ -10,9 +10,8 @@
 import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
 import { countOf, flagsOf, refuse } from '../../flags.ts'
-import { runTool } from '../../tools.ts'
-import { inDirectory, median, type Result, ratioResult } from '../harness.ts'
-import { beginReport, publish, table, writeReport } from '../report.ts'
+import { buildPackage, inDirectory, median, ratioResult, type Result } from '../harness.ts'
+import { beginReport, saveReport, table } from '../report.ts'
 import { warmUp } from '../warm-up.ts'
 import { startPeer, turns } from './peer.ts'
 import { type QueueClient, type QueueLibrary, queueClient } from './queue-client.ts'
@@ -50,8 +49,7 @@ if ((values['job-options'] || values.quick || values['no-build']) && values.publ
   refuse('--publish needs a complete run, so omit --job-options, --quick and --no-build')
 if (values['job-options'] && values.quick) refuse('--quick and --job-options select different workloads, so omit one')
 if (redis.version() === undefined) refuse('redis-server is not installed; see scripts/bench/peers/README.md')
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
-if (!values['no-build'] && !runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+if (!values['no-build']) buildPackage()
 
 const report = beginReport()
 console.log(report.heading)
@@ -64,8 +62,7 @@ const results = await inDirectory(async (directory) => {
 })
 const found = report.finish({ results })
 console.log(`\n${table(results)}`)
-if (values.json !== undefined) writeReport(values.json, found)
-if (values.publish === true) publish('single-jobs', found)
+saveReport('single-jobs', found, values)
 process.exit()
 
 async function compare({ kind, name, jobs, atLeast }: Workload, ourPort: number, theirPort: number): Promise<Result> {

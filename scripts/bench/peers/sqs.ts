@@ -9,9 +9,8 @@
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { countOf, flagsOf, knownOf, refuse } from '../../flags.ts'
-import { runTool } from '../../tools.ts'
-import { inDirectory, median, type Result, ratioResult } from '../harness.ts'
-import { beginReport, markdown, publish, show, table, textOfRange, writeReport } from '../report.ts'
+import { buildPackage, inDirectory, median, ratioResult, type Result } from '../harness.ts'
+import { beginReport, markdown, saveReport, show, table, textOfRange } from '../report.ts'
 import { warmUp } from '../warm-up.ts'
 import { elasticmq } from './elasticmq.ts'
 import { HttpQueueLoad, type Measurement } from './http-queue-load.ts'
@@ -62,8 +61,7 @@ for (const flag of ['only', 'batch', 'no-warm-up', 'profile'] as const)
   if (values.publish === true && values[flag] !== undefined) refuse(`--publish requires a complete run; remove --${flag}`)
 if (subjects.includes('elasticmq') && elasticmq.version() === undefined)
   refuse('ElasticMQ is not installed; see scripts/bench/peers/README.md, or use --only sqs,http')
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
-if (values.profile === undefined && !runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+if (values.profile === undefined) buildPackage()
 
 const report = beginReport()
 console.log(report.heading)
@@ -82,8 +80,7 @@ const found = report.finish({ results: workloads.flatMap(compare) })
 const head = ['Workload', 'Server', 'Messages/s', 'Server CPU µs/message', 'Client CPU µs/message']
 console.log(`\n${markdown(head, workloads.flatMap(seriesOf).map(rowOf))}`)
 if (found.results.length > 0) console.log(`\n${table(found.results)}`)
-if (values.json !== undefined) writeReport(values.json, found)
-if (values.publish === true) publish('sqs', found)
+saveReport('sqs', found, values)
 process.exit()
 
 /** Starts and warms up a server, and adds its workloads to `series`. */

@@ -9,8 +9,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { countOf, flagsOf, refuse } from '../../flags.ts'
-import { runTool } from '../../tools.ts'
-import { inDirectory, MIB, percentile } from '../harness.ts'
+import { buildPackage, inDirectory, MIB, percentile } from '../harness.ts'
 import { markdown, show, watchSteal } from '../report.ts'
 import { JavaCluster, type Span } from './java-cluster.ts'
 import { JavaProgram, kafka } from './kafka.ts'
@@ -43,8 +42,7 @@ const { values } = flagsOf({
 const seconds = countOf('seconds', values.seconds, 1)
 const partitions = countOf('partitions', values.partitions, 1)
 if (kafka.version() === undefined) refuse("Kafka's Java client is not installed; see scripts/bench/peers/README.md")
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
-if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+buildPackage()
 const stealPercent = watchSteal()
 print(await inDirectory(trace))
 console.log(`steal time: ${stealPercent()} %`)

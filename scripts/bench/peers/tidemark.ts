@@ -6,8 +6,7 @@ import { VERSION } from '../../../protocol/version.ts'
 import { freePort } from '../../../test/support/node-process.ts'
 import { root } from '../../tools.ts'
 import { fill } from '../workload.ts'
-import type { Library } from './node-client.ts'
-import { type ClusterOptions, type Launch, type Peer, ServerProcess } from './peer.ts'
+import { type ClusterOptions, type Launch, type Library, type Peer, ServerProcess } from './peer.ts'
 
 const READY_TIMEOUT_MS = 60_000
 

@@ -9,8 +9,7 @@ import { execFileSync } from 'node:child_process'
 import { mkdtempSync } from 'node:fs'
 import { join } from 'node:path'
 import { countOf, flagsOf, refuse } from '../../flags.ts'
-import { runTool } from '../../tools.ts'
-import { inDirectory, MIB, median } from '../harness.ts'
+import { buildPackage, inDirectory, median, MIB } from '../harness.ts'
 import { beginReport } from '../report.ts'
 import { KafkaTools, kafka } from './kafka.ts'
 import { type Client, type Peer, type ServerProcess, turns } from './peer.ts'
@@ -49,9 +48,7 @@ const seconds = countOf('seconds', values.seconds, 1)
 const warmRounds = countOf('warm-rounds', values['warm-rounds'])
 if (kafka.version() === undefined) refuse('Apache Kafka is not installed; see scripts/bench/peers/README.md')
 
-// A process that is killed by a signal does not emit `exit`, which would leave the servers running.
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
-if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+buildPackage()
 const report = beginReport()
 console.log(`${report.heading}\nApache Kafka: ${kafka.version()}`)
 print(await inDirectory(measureAll))
