@@ -2,7 +2,7 @@
 import { copyFileSync, mkdirSync, renameSync, rmSync, symlinkSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { expect } from 'vitest'
-import { parseAllDocuments } from 'yaml'
+import { loadAll } from 'js-yaml'
 import { freePort } from '../support/node-process.ts'
 import { documented, type Environment, eventually, MANIFEST, readShipped, Service, statusOf, type Workspace } from './deploy-files.ts'
 import type { Finished } from './support.ts'
@@ -25,10 +25,11 @@ interface PodSpec {
   readonly volumes: readonly { readonly name: string; readonly secret?: { readonly secretName: string } }[]
 }
 
-const objects = parseAllDocuments(readShipped(MANIFEST)).map((document) => document.toJS())
-const POD: PodSpec = objects.find(({ kind }) => kind === 'StatefulSet').spec.template.spec
+const objects = loadAll(readShipped(MANIFEST)) as { kind: string }[]
+const objectOf = <Shape>(kind: string) => objects.find((object) => object.kind === kind) as Shape
+const POD = objectOf<{ spec: { template: { spec: PodSpec } } }>('StatefulSet').spec.template.spec
 const [CONTAINER] = POD.containers
-export const CONFIG_MAP: Environment = objects.find(({ kind }) => kind === 'ConfigMap').data
+export const CONFIG_MAP = objectOf<{ data: Environment }>('ConfigMap').data
 
 export class Pods {
   /** Changes apply when a pod starts. */

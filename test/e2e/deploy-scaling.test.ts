@@ -2,7 +2,7 @@
 import { randomBytes } from 'node:crypto'
 import { readFileSync, rmSync } from 'node:fs'
 import { expect, it, onTestFinished } from 'vitest'
-import { parse } from 'yaml'
+import { load } from 'js-yaml'
 import { connect } from '../../client/index.ts'
 import { documented, Workspace } from './deploy-files.ts'
 import { CONFIG_MAP, Pods } from './deploy-pods.ts'
@@ -40,7 +40,7 @@ it('adds a fourth pod, holds its startup probe during replication, removes it, a
   await pods.stop(3, 'SIGKILL')
   rmSync(workspace.path('data-3'), { recursive: true })
   const { TIDEMARK_VOTERS: _voters, ...others } = CONFIG_MAP
-  pods.configMap = { ...others, ...parse(documented('Replace a lost volume')) }
+  pods.configMap = { ...others, ...(load(documented('Replace a lost volume')) as object) }
   pods.start(3)
   await pods.untilReady(3)
   expect((await tm.admin.describeTopic('orders')).partitions[0]?.isr).toHaveLength(3)
