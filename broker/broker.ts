@@ -4,35 +4,27 @@
  */
 import type { ActiveController } from '../controller/requests/active-controller.ts'
 import type { AccessChange } from '../controller/metadata/access.ts'
-import { levelOf } from '../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../controller/metadata/image.ts'
 import { isRevocation } from '../controller/metadata/revoked-sessions.ts'
 import type { MetadataView } from '../controller/feed/metadata-view.ts'
 import type { DeleteTopicsRequest, TopicResults } from '../controller/requests/requests.ts'
 import { TidemarkError } from '../protocol/errors.ts'
-import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC, SCHEDULED_TOPIC, SCHEMAS_TOPIC } from '../protocol/naming/internal-topics.ts'
-import { Lazy } from '../runtime/lazy.ts'
 import type { Runtime } from '../runtime/runtime.ts'
 import { type Access, FULL_ACCESS } from './access/access.ts'
 import type { Audit } from './access/audit/audit.ts'
 import type { Guard } from './access/guard.ts'
+import { PendingExchanges } from './access/pending-exchanges.ts'
 import { Quotas } from './access/quotas.ts'
 import type { RequestContext } from './access/request-context.ts'
-import type { Archive } from './archive/archive.ts'
-import type { RemoteSeals } from './archive/operations/delete-topics.ts'
-import type { RemoteArchive } from './archive/operations/describe.ts'
-import type { RemotePoints } from './archive/points/steps.ts'
+import { Archive } from './archive/archive.ts'
+import { deleteArchivedTopics } from './archive/operations/delete-topics.ts'
 import type { OpenStore } from './archive/store/object-store.ts'
-import type { Backlogs } from './backlogs/backlogs.ts'
-import type { RemoteLogSizes } from './previews/settings-effects.ts'
-import type { RemoteBacklogs } from './backlogs/operations/describe-backlog.ts'
+import { Backlogs } from './backlogs/backlogs.ts'
+import { groupReceiver } from './groups/marker-receiver.ts'
 import type { ConfigSourceEntry } from './config/config.ts'
 import type { NodeConfig } from './config/node-config.ts'
-import { LazyCoordinator } from './coordinator/lazy-coordinator.ts'
-import type { Exchanges } from './exchanges/exchanges.ts'
-import type { RemoteExchanges } from './exchanges/services.ts'
-import type { GroupCoordinator } from './groups/coordinator.ts'
-import type { RemoteGroups } from './groups/operations/groups.ts'
+import { Exchanges } from './exchanges/exchanges.ts'
+import { createCoordinator, type GroupCoordinator } from './groups/coordinator.ts'
 import { ByteBudget } from './limits/backpressure.ts'
 import { Counters } from './limits/counters.ts'
 import { Disconnects } from './limits/disconnects.ts'
@@ -45,8 +37,7 @@ import type { ClusterTime } from './membership/cluster-time.ts'
 import { MetadataCatchUp } from './membership/metadata-catch-up.ts'
 import { ProducerIds } from './membership/producer-ids.ts'
 import { type StaleLeases, trackStaleLeases } from './membership/stale-leases.ts'
-import type { Mirrors } from './mirrors/mirrors.ts'
-import type { RemoteMirrors } from './mirrors/services.ts'
+import { Mirrors } from './mirrors/mirrors.ts'
 import type { OpenSource } from './mirrors/source.ts'
 import type { NodeStatus, ServingState } from './monitoring/node-status.ts'
 import { AckTimeouts } from './partitions/ack-timeouts.ts'
@@ -54,66 +45,38 @@ import type { ArchiveLink, Partition } from './partitions/partition.ts'
 import type { PartitionRegistry } from './partitions/partition-registry.ts'
 import { Purgatory } from './partitions/purgatory.ts'
 import type { DamageView, PartitionServices } from './partitions/services.ts'
-import type { RemoteOriginals } from './queues/dead-letters/originals.ts'
-import type { MoveTasks, RemoteMoveTasks } from './queues/move-tasks/tasks.ts'
-import type { RemotePeek } from './queues/operations/at-leader.ts'
-import type { RemoteDeadLetters } from './queues/operations/dead-letters.ts'
-import type { RemoteJobs } from './queues/operations/jobs.ts'
-import type { RemoteJobOptions } from './queues/coordinator/option-services.ts'
-import type { RemoteJobStatus } from './queues/status/job-queries.ts'
-import type { Queues } from './queues/queues.ts'
-import type { RemoteQueues } from './queues/coordinator/remote-queues.ts'
-import type { RemoteJobRetries } from './queues/retries/job-retries.ts'
-import type { ShareGroups } from './queues/shares/share-groups.ts'
-import type { Encoder } from './schemas/encoder.ts'
+import { queueReceiver } from './queues/coordinator/marker-receiver.ts'
+import { DeadLetterPages } from './queues/dead-letters/pages.ts'
+import { MoveTasks } from './queues/move-tasks/tasks.ts'
+import { Queues } from './queues/queues.ts'
+import { ShareGroups } from './queues/shares/share-groups.ts'
+import { type MethodTable, runMethod } from './records/method.ts'
+import { nodeContext } from './records/node-context.ts'
+import type { Remote as RemoteOfFeatures } from './remote/features.ts'
+import type { Remote as RemoteOfGroups } from './remote/groups.ts'
+import type { Remote as RemoteOfQueues } from './remote/queues.ts'
+import { writeDelayed } from './schedules/operations/delayed-writes.ts'
+import { Decoder } from './schemas/decoder.ts'
+import { Encoder } from './schemas/encoder.ts'
 import { AppendOrder } from './records/append-order.ts'
-import type { FrameDecoder } from './records/framed-records.ts'
 import { OffsetLookups } from './records/offset-lookups.ts'
 import { ProducerPool } from './records/producer-pool.ts'
 import type { RemoteNode } from './records/remote-node.ts'
 import { Router, type RouterParts } from './records/router.ts'
-import type { SchemaValidator } from './records/schema-check.ts'
 import type { NewRecord, WrittenRecord } from './records/topic-writer.ts'
 import { Retention } from './retention/retention.ts'
-import type { Routes } from './routes/routes.ts'
-import type { RemoteRoutes } from './routes/services.ts'
-import type { RemoteSchedules, Schedules } from './schedules/schedules.ts'
-import type { RemoteRegistry } from './schemas/operations/registry.ts'
-import type { Registry } from './schemas/registry.ts'
-import type { SchemaThreads } from './schemas/threads.ts'
-import type { RemoteTransactionAdmin } from './transactions/operations/admin.ts'
+import { Routes } from './routes/routes.ts'
+import { Schedules } from './schedules/schedules.ts'
+import { Registry } from './schemas/registry.ts'
+import { SchemaThreads } from './schemas/threads.ts'
+import { Validator } from './schemas/validation/validator.ts'
 import type { GroupParticipant, QueueParticipant } from './transactions/participants.ts'
-import type { RemoteTransactions } from './transactions/remote-transactions.ts'
-import type { Transactions } from './transactions/transactions.ts'
+import { Transactions } from './transactions/transactions.ts'
 import type { MarkerReceiver } from './transactions/write-markers.ts'
-import type { RemoteWebhooks } from './webhooks/operations/webhooks.ts'
-import type { Webhooks } from './webhooks/webhooks.ts'
+import { Webhooks } from './webhooks/webhooks.ts'
 
 /** Every operation that this node calls on another one. */
-export type RemoteBroker = RemoteNode &
-  RemoteTransactions &
-  RemoteTransactionAdmin &
-  RemoteGroups &
-  RemoteQueues &
-  RemoteJobOptions &
-  RemoteJobRetries &
-  RemoteJobStatus &
-  RemoteJobs &
-  RemotePeek &
-  RemoteOriginals &
-  RemoteDeadLetters &
-  RemoteMoveTasks &
-  RemoteRoutes &
-  RemoteMirrors &
-  RemoteExchanges &
-  RemoteBacklogs &
-  RemoteLogSizes &
-  RemoteArchive &
-  RemotePoints &
-  RemoteSeals &
-  RemoteSchedules &
-  RemoteRegistry &
-  RemoteWebhooks
+export type RemoteBroker = RemoteNode & RemoteOfQueues & RemoteOfGroups & RemoteOfFeatures
 
 /**
  * The node-wide memory budget for unsent fetch responses, as a multiple of the maximum response size (`limits.fetch_bytes`). While the
@@ -151,11 +114,22 @@ export interface BrokerParts {
   readonly openStore?: OpenStore | undefined
   readonly openSource: OpenSource
   readonly connect: RouterParts<RemoteBroker>['connect']
-  readonly createGroups: (partitions: PartitionRegistry) => Promise<GroupCoordinator>
-  readonly createQueues: (broker: Broker) => Promise<Queues>
-  readonly createRegistry: (broker: Broker) => Promise<Registry>
-  readonly createSchedules: (broker: Broker) => Promise<Schedules>
-  readonly createTransactions: (broker: Broker) => Promise<Transactions>
+  readonly methods: MethodTable<Broker>
+  readonly lease: CoordinatorLease
+  readonly testClock?: { readonly offsetMs: number } | undefined
+}
+
+/** When a coordinator may rely on its leadership. */
+interface CoordinatorLease {
+  readonly isUpToDate: () => boolean
+  readonly graceMs: () => number
+}
+
+/** A feature that has no state starts no timer. */
+interface Feature {
+  /** Called when the local partitions are open. */
+  start?(): void
+  close(reason: TidemarkError): void
 }
 
 export class Broker implements PartitionServices {
@@ -176,53 +150,25 @@ export class Broker implements PartitionServices {
   readonly staleLeases: StaleLeases
   readonly controllerId: () => number
   readonly partitions: PartitionRegistry
-  readonly lazyGroups: LazyCoordinator<GroupCoordinator>
-  readonly lazyQueues: LazyCoordinator<Queues>
-  readonly lazyRegistry: LazyCoordinator<Registry>
-  readonly lazySchedules: LazyCoordinator<Schedules>
-  readonly lazyTransactions: LazyCoordinator<Transactions>
-  readonly lazyShares: LazyCoordinator<ShareGroups> = new LazyCoordinator(async () => {
-    const { ShareGroups } = await import('./queues/shares/share-groups.ts')
-    return new ShareGroups(this.runtime, this.config)
-  })
-  readonly lazyWebhooks: LazyCoordinator<Webhooks> = new LazyCoordinator(async () => {
-    const [{ Webhooks }] = await Promise.all([import('./webhooks/webhooks.ts'), this.lazyQueues.load()])
-    return new Webhooks(this)
-  })
-  readonly lazyRoutes: LazyCoordinator<Routes> = new LazyCoordinator(async () => {
-    const [{ Routes }] = await Promise.all([import('./routes/routes.ts'), this.lazyGroups.load(), this.lazyTransactions.load()])
-    return new Routes(this)
-  })
-  readonly lazyMirrors: LazyCoordinator<Mirrors> = new LazyCoordinator(async () => {
-    const [{ Mirrors }] = await Promise.all([import('./mirrors/mirrors.ts'), this.lazyGroups.load()])
-    return new Mirrors(this)
-  })
-  readonly lazyExchanges: LazyCoordinator<Exchanges> = new LazyCoordinator(async () => {
-    const [{ Exchanges }] = await Promise.all([import('./exchanges/exchanges.ts'), this.lazyQueues.load()])
-    return new Exchanges(this)
-  })
-  readonly lazyBacklogs: LazyCoordinator<Backlogs> = new LazyCoordinator(async () => {
-    const { Backlogs } = await import('./backlogs/backlogs.ts')
-    return new Backlogs(this)
-  })
-  readonly lazyArchive: LazyCoordinator<Archive> = new LazyCoordinator(async () => {
-    const { Archive } = await import('./archive/archive.ts')
-    return new Archive(this, this.#openStore)
-  })
-  readonly lazySchemaThreads: LazyCoordinator<SchemaThreads> = new LazyCoordinator(async () => {
-    const { SchemaThreads } = await import('./schemas/threads.ts')
-    return new SchemaThreads(this.runtime.timers)
-  })
-  readonly lazyValidator: LazyCoordinator<SchemaValidator> = new LazyCoordinator(async () => {
-    const { Validator } = await import('./schemas/validation/validator.ts')
-    return new Validator(this)
-  })
-  readonly lazyMoveTasks: Lazy<MoveTasks> = new Lazy(async () => {
-    const [{ MoveTasks }] = await Promise.all([import('./queues/move-tasks/tasks.ts'), this.lazyQueues.load()])
-    return new MoveTasks(this)
-  })
-  readonly lazyEncoder: Lazy<Encoder> = new Lazy(async () => new (await import('./schemas/encoder.ts')).Encoder(this))
-  readonly lazyDecoder: Lazy<FrameDecoder> = new Lazy(async () => new (await import('./schemas/decoder.ts')).Decoder(this))
+  readonly transactions: Transactions
+  readonly groups: GroupCoordinator
+  readonly queues: Queues
+  /** The share groups of Kafka. */
+  readonly shares: ShareGroups
+  readonly moveTasks: MoveTasks
+  readonly schedules: Schedules
+  readonly registry: Registry
+  readonly schemaThreads: SchemaThreads
+  readonly validator: Validator
+  readonly encoder: Encoder
+  readonly decoder: Decoder
+  readonly backlogs: Backlogs
+  readonly webhooks: Webhooks
+  readonly routes: Routes
+  readonly mirrors: Mirrors
+  readonly exchanges: Exchanges
+  readonly archive: Archive
+  readonly pendingLogins: PendingExchanges
   readonly router: Router<RemoteBroker>
   readonly openSource: OpenSource
   readonly purgatory: Purgatory
@@ -241,12 +187,12 @@ export class Broker implements PartitionServices {
   readonly counters: Counters = new Counters()
   readonly #connections = new Map<string, ByteBudget>()
   readonly #ackTimeouts: AckTimeouts
-  readonly #openStore: OpenStore | undefined
+  readonly #features: Feature[] = []
   readonly #drains = new Set<() => void>()
   #state: ServingState = 'starting'
 
   constructor(parts: BrokerParts) {
-    const { runtime, config } = parts
+    const { runtime, config, lease } = parts
     this.runtime = runtime
     this.time = parts.time
     this.config = config
@@ -264,28 +210,9 @@ export class Broker implements PartitionServices {
     this.staleLeases = trackStaleLeases(parts.view, runtime.clock, config)
     this.controllerId = parts.controllerId
     this.#ackTimeouts = new AckTimeouts(runtime)
-    this.#openStore = parts.openStore
     this.openSource = parts.openSource
-    this.partitions = parts.createPartitions((partition) => this.#ackTimeouts.watch(partition), {
-      isConfigured: config.archive.url !== '',
-      of: async (partition) => (this.lazyArchive.present ?? (await this.lazyArchive.load())).ledBy(partition),
-      behind: (partition) => this.lazyArchive.present?.reviewSoon(partition),
-      defers: (partition) => this.lazyArchive.present?.points.participant.defers(partition) === true,
-    })
-    this.lazyGroups = new LazyCoordinator(() => parts.createGroups(this.partitions))
-    this.lazyQueues = new LazyCoordinator(() => parts.createQueues(this))
-    this.lazyRegistry = new LazyCoordinator(() => parts.createRegistry(this))
-    this.lazySchedules = new LazyCoordinator(() => parts.createSchedules(this))
-    this.lazyTransactions = new LazyCoordinator(() => parts.createTransactions(this))
-    const { nodeId, sessionTimeoutMs } = config
-    this.router = new Router<RemoteBroker>({
-      nodeId,
-      sessionTimeoutMs,
-      runtime,
-      view: parts.view,
-      catchUp: this.catchUp,
-      connect: parts.connect,
-    })
+    this.pendingLogins = new PendingExchanges(runtime)
+    this.router = this.#createRouter(parts)
     this.purgatory = new Purgatory(runtime.clock, runtime.timers, config.limits.fetchParkedMax)
     this.producerIds = parts.producerIds
     this.producers = new ProducerPool(parts.producerIds)
@@ -305,12 +232,47 @@ export class Broker implements PartitionServices {
     this.disconnects = config.disconnectTimeoutMs > 0 ? new Disconnects(runtime.timers, config.disconnectTimeoutMs) : undefined
     this.offsetLookups = new OffsetLookups(this.readMemory)
     this.stateMemory = this.#createStateMemory()
+    // The partitions are created first, so that they apply each metadata change before the features do.
+    this.partitions = parts.createPartitions((partition) => this.#ackTimeouts.watch(partition), {
+      isConfigured: config.archive.url !== '',
+      of: async (partition) => this.archive.ledBy(partition),
+      behind: (partition) => this.archive.reviewSoon(partition),
+      defers: (partition) => this.archive.points.participant.defers(partition),
+    })
+    this.transactions = this.#add(new Transactions(this, lease))
+    this.groups = this.#add(createCoordinator(this, { ...lease, inquire: (inquiry) => this.transactions.inquire(inquiry) }))
+    this.queues = this.#add(new Queues(this, lease))
+    this.shares = this.#add(new ShareGroups(runtime, config))
+    this.moveTasks = new MoveTasks(this)
+    this.schedules = this.#add(new Schedules(this, parts.testClock))
+    this.registry = this.#add(new Registry(this, lease.isUpToDate))
+    this.schemaThreads = this.#add(new SchemaThreads(runtime.timers))
+    this.validator = this.#add(new Validator(this))
+    this.encoder = new Encoder(this)
+    this.decoder = new Decoder(this)
+    this.backlogs = this.#add(new Backlogs(this))
+    this.webhooks = this.#add(new Webhooks(this))
+    this.routes = this.#add(new Routes(this))
+    this.mirrors = this.#add(new Mirrors(this))
+    this.exchanges = this.#add(new Exchanges(this))
+    // The archive is closed after the others, because it takes the last restore point when clients can no longer write.
+    this.archive = new Archive(this, parts.openStore)
   }
 
-  readonly retryLetters: RemoteJobRetries['retryLetters'] = async (request) => {
-    const [{ DeadLetterPages }] = await Promise.all([import('./queues/dead-letters/pages.ts'), this.lazyQueues.load()])
-    return DeadLetterPages.of(this).retry(request)
+  #add<Added extends Feature>(feature: Added): Added {
+    this.#features.push(feature)
+    return feature
   }
+
+  #createRouter({ config: { nodeId, sessionTimeoutMs }, runtime, view, connect, methods }: BrokerParts): Router<RemoteBroker> {
+    const runLocally: RouterParts<RemoteBroker>['runLocally'] = (name, caller, request) => {
+      const context = { ...nodeContext(this, 'local calls', caller), clientId: caller.clientId, isForwarded: true }
+      return runMethod(methods[name], context, this, request)
+    }
+    return new Router<RemoteBroker>({ nodeId, sessionTimeoutMs, runtime, view, catchUp: this.catchUp, connect, methods, runLocally })
+  }
+
+  readonly retryLetters: DeadLetterPages['retry'] = (request) => DeadLetterPages.of(this).retry(request)
 
   #createStateMemory(): StateMemory {
     return new StateMemory({
@@ -319,57 +281,31 @@ export class Broker implements PartitionServices {
       nodeId: this.config.nodeId,
       view: this.view,
       replicaCount: () => this.partitions.count,
-      messageBytes: () => this.lazyExchanges.present?.memoryBytes ?? 0,
+      messageBytes: () => this.exchanges.memoryBytes,
       coordinators: {
-        groups: () => (this.lazyGroups.present?.memoryBytes ?? 0) + (this.lazyShares.present?.memoryBytes ?? 0),
-        queues: () => this.lazyQueues.present?.coordinator.memoryBytes ?? 0,
-        transactions: () => this.lazyTransactions.present?.coordinator.memoryBytes ?? 0,
-        delayed_records: () => this.lazySchedules.present?.memoryBytes ?? 0,
-        schemas: () => this.lazyRegistry.present?.memoryBytes ?? 0,
+        groups: () => this.groups.memoryBytes + this.shares.memoryBytes,
+        queues: () => this.queues.coordinator.memoryBytes,
+        transactions: () => this.transactions.coordinator.memoryBytes,
+        delayed_records: () => this.schedules.memoryBytes,
+        schemas: () => this.registry.memoryBytes,
       },
     })
   }
 
-  /** The group coordinator. Throws if `lazyGroups` has not been loaded yet. */
-  get groups(): GroupCoordinator {
-    return this.lazyGroups.loaded
-  }
-
-  /** The queue service. Throws if `lazyQueues` has not been loaded yet. */
-  get queues(): Queues {
-    return this.lazyQueues.loaded
-  }
-
-  /** The Kafka share groups. Throws if `lazyShares` has not been loaded yet. */
-  get shares(): ShareGroups {
-    return this.lazyShares.loaded
-  }
-
-  /** The transaction subsystem. Throws if `lazyTransactions` has not been loaded yet. */
-  get transactions(): Transactions {
-    return this.lazyTransactions.loaded
-  }
-
-  async deleteArchivedTopics(
+  deleteArchivedTopics(
     context: RequestContext,
     request: DeleteTopicsRequest,
     commit?: (uploaded: DeleteTopicsRequest) => Promise<TopicResults>,
   ): Promise<TopicResults> {
-    return (await import('./archive/operations/delete-topics.ts')).deleteArchivedTopics(context, this, request, commit)
+    return deleteArchivedTopics(context, this, request, commit)
   }
 
-  async writeDelayed(context: RequestContext, topic: TopicMetadata, records: readonly NewRecord[]): Promise<WrittenRecord[]> {
-    return (await import('./schedules/operations/delayed-writes.ts')).writeDelayed(context, this, topic, records)
+  writeDelayed(context: RequestContext, topic: TopicMetadata, records: readonly NewRecord[]): Promise<WrittenRecord[]> {
+    return writeDelayed(context, this, topic, records)
   }
 
-  /** Loads the feature that owns a participant of a transaction. */
   async markerReceiver(participant: GroupParticipant | QueueParticipant): Promise<MarkerReceiver> {
-    if (participant.kind === 'group') {
-      const [{ groupReceiver }] = await Promise.all([import('./groups/marker-receiver.ts'), this.lazyGroups.load()])
-      return groupReceiver(this, participant)
-    }
-    const [{ queueReceiver }] = await Promise.all([import('./queues/coordinator/marker-receiver.ts'), this.lazyQueues.load()])
-    return queueReceiver(this, participant)
+    return participant.kind === 'group' ? groupReceiver(this, participant) : queueReceiver(this, participant)
   }
 
   get state(): ServingState {
@@ -380,35 +316,10 @@ export class Broker implements PartitionServices {
     return this.#state === 'stopping'
   }
 
-  /** Starts accepting requests, and loads each coordinator as soon as the metadata shows that its feature is in use. */
+  /** Starts accepting requests, and the background work of the features. */
   serve(): void {
     this.#state = 'serving'
-    const load = (isInUse: boolean, event: string, coordinator: { load(): Promise<unknown> }): void => {
-      if (!isInUse) return
-      // The coordinator's module is imported on demand. The import can fail if another tidemark version was installed over this one and the
-      // node has not been restarted yet.
-      coordinator.load().catch((error: unknown) => this.runtime.log.error(event, { error: TidemarkError.from(error) }))
-    }
-    let hasBacklogLimit = false
-    const loadCoordinators = (changedTopics: Iterable<TopicMetadata>): void => {
-      const { topics, pushes, routes, mirrors, topology, featureLevel } = this.view.image
-      // Coordinators must run even without requests: sessions, leases and offsets expire, and `/metrics` reports lag.
-      load(topics.has(CONSUMER_OFFSETS_TOPIC), 'groups.not-loaded', this.lazyGroups)
-      load(topics.has(QUEUE_STATE_TOPIC), 'queues.not-loaded', this.lazyQueues)
-      load(topics.has(SCHEDULED_TOPIC), 'schedules.not-loaded', this.lazySchedules)
-      load(topics.get(SCHEMAS_TOPIC)?.internal === true, 'schemas.not-loaded', this.lazyRegistry)
-      // From this feature level on, partitions accept transactional batches, and must resolve those that stay open.
-      load(featureLevel >= levelOf('transactions'), 'transactions.not-loaded', this.lazyTransactions)
-      hasBacklogLimit ||= [...changedTopics].some(({ config }) => Number.isFinite(config.backlogMaxRecords))
-      load(hasBacklogLimit && featureLevel >= levelOf('backlog-limit'), 'backlogs.not-loaded', this.lazyBacklogs)
-      load(pushes.size > 0, 'push.not-loaded', this.lazyWebhooks)
-      load(routes.size > 0, 'routes.not-loaded', this.lazyRoutes)
-      load(mirrors.size > 0, 'mirrors.not-loaded', this.lazyMirrors)
-      load(topology.queues.size > 0, 'exchanges.not-loaded', this.lazyExchanges)
-      load(this.config.archive.url !== '' || featureLevel >= levelOf('archive'), 'archive.not-loaded', this.lazyArchive)
-    }
-    this.view.subscribe((_, { changedTopics }) => loadCoordinators(changedTopics))
-    loadCoordinators(this.view.image.topics.values())
+    for (const feature of [...this.#features, this.archive]) feature.start?.()
   }
 
   /** Rejects new requests and completes the parked ones. */
@@ -418,19 +329,7 @@ export class Broker implements PartitionServices {
     this.router.stopRetrying()
     this.purgatory.wakeAll()
     const reason = new TidemarkError('SHUTTING_DOWN', undefined, { retryAfterMs: 500 })
-    this.lazyGroups.close(reason)
-    this.lazyQueues.close(reason)
-    this.lazyRegistry.close(reason)
-    this.lazySchemaThreads.close(reason)
-    this.lazyValidator.close(reason)
-    this.lazySchedules.close(reason)
-    this.lazyTransactions.close(reason)
-    this.lazyWebhooks.close(reason)
-    this.lazyRoutes.close(reason)
-    this.lazyMirrors.close(reason)
-    this.lazyExchanges.close(reason)
-    this.lazyBacklogs.close(reason)
-    this.lazyShares.close(reason)
+    for (const feature of this.#features) feature.close(reason)
     for (const drain of [...this.#drains]) drain()
   }
 
@@ -474,7 +373,7 @@ export class Broker implements PartitionServices {
 
   close(): void {
     this.stopServing()
-    this.lazyArchive.close(new TidemarkError('SHUTTING_DOWN'))
+    this.archive.close(new TidemarkError('SHUTTING_DOWN'))
     this.purgatory.close()
     this.#ackTimeouts.close()
   }

@@ -11,6 +11,8 @@ import { encodeUuid } from '../protocol/naming/ids.ts'
 import { sleep } from '../protocol/retry.ts'
 import type { Runtime, Timer } from '../runtime/runtime.ts'
 import { chunksOf, nextTurn } from '../runtime/turns.ts'
+import { alterTopology } from './metadata/alter-topology.ts'
+import { alterMirror } from './metadata/mirrors.ts'
 import { allocateSchemaId } from './metadata/schema-ids.ts'
 import { RequestBatcher, type RequestBatcherParts } from './requests/request-batcher.ts'
 import { Balancer } from './balancer.ts'
@@ -202,12 +204,10 @@ export class Controller implements requests.ControllerCalls {
 
   async alterMirror(request: requests.RequestOf<'alterMirror'>, signal?: AbortSignal): Promise<requests.Empty> {
     const context = { defaults: this.#parts.defaults, newTopicId: () => this.#newId() }
-    const { alterMirror } = await import('./metadata/mirrors.ts')
     return this.#decideForClient((image) => alterMirror(image, request, context), signal)
   }
 
   async alterTopology(request: requests.RequestOf<'alterTopology'>, signal?: AbortSignal): Promise<requests.ResponseOf<'alterTopology'>> {
-    const { alterTopology } = await import('./metadata/alter-topology.ts')
     return this.#decideForClient((image) => alterTopology(image, request), signal)
   }
 

@@ -6,8 +6,7 @@ import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { fromBinary } from '@bufbuild/protobuf'
 import { type FileDescriptorProto, FileDescriptorSetSchema } from '@bufbuild/protobuf/wkt'
-import { GRPC_PERMISSIONS } from '../broker/access/required-permissions.ts'
-import { serviceTables } from './service-tables.ts'
+import { isForClients, serviceTables } from './service-tables.ts'
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)))
 const committed = join(root, 'protocol/gen')
@@ -38,7 +37,7 @@ try {
   writeDescriptors()
   const files = readTidemarkFiles()
   writeComments(files)
-  for (const [name, text] of Object.entries(serviceTables(files, GRPC_PERMISSIONS))) writeFileSync(join(fresh, name), text)
+  for (const [name, text] of Object.entries(serviceTables(files))) writeFileSync(join(fresh, name), text)
   if (process.argv.includes('--check')) compare()
   else replace()
 } finally {
@@ -81,8 +80,7 @@ function writeComments(files: readonly FileDescriptorProto[]): void {
 
 /** The files with a service that clients can call, and those that they import. */
 function clientFiles(files: readonly FileDescriptorProto[]): FileDescriptorProto[] {
-  const services = new Set(Object.keys(GRPC_PERMISSIONS).map((method) => method.split('/')[0]))
-  const reached = new Set(files.filter(({ service }) => service.some(({ name }) => services.has(name))))
+  const reached = new Set(files.filter((file) => file.package.startsWith('tidemark.') && file.service.some(isForClients)))
   for (const { dependency } of reached) for (const file of files) if (dependency.includes(file.name)) reached.add(file)
   return files.filter((file) => reached.has(file))
 }

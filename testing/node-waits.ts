@@ -20,11 +20,11 @@ export class NodeWaits {
 
   /** Whether the node is loading its state or delivering due records. */
   get isDelivering(): boolean {
-    const { view, lazyQueues } = this.#broker
+    const { view, queues } = this.#broker
     const isLoading = (topic: string, count = 0): boolean => count < (view.image.topics.get(topic)?.partitions.length ?? 0)
     return (
       isLoading(SCHEDULED_TOPIC, this.#shards.filter(({ isBusy }) => !isBusy).length) ||
-      isLoading(QUEUE_STATE_TOPIC, lazyQueues.present?.coordinator.shards().length)
+      isLoading(QUEUE_STATE_TOPIC, queues.coordinator.shards().length)
     )
   }
 
@@ -51,13 +51,11 @@ export class NodeWaits {
 
   /** The time until the next backoff or wait for a rate limit ends. Infinity if there is none. */
   untilRetryMs(): number {
-    const { runtime, time, lazyWebhooks } = this.#broker
+    const { runtime, time, webhooks } = this.#broker
     return minimum([
       ...this.#states.flatMap(({ state, nowMs }) => backoffsOf(state).map(([, job]) => job.timeMs - nowMs)),
       ...this.#queues.flatMap(({ nextStartMs }) => (nextStartMs === undefined ? [] : nextStartMs - runtime.clock.monotonic())),
-      ...(lazyWebhooks.present?.progress ?? []).flatMap(({ progress: { heldUntilMs } }) =>
-        heldUntilMs === 0 ? [] : heldUntilMs - time.now(),
-      ),
+      ...webhooks.progress.flatMap(({ progress: { heldUntilMs } }) => (heldUntilMs === 0 ? [] : heldUntilMs - time.now())),
     ])
   }
 
@@ -68,7 +66,7 @@ export class NodeWaits {
 
   /** Shortens the backoffs by `ms`, and starts the work that is due. */
   async skip(ms: number): Promise<void> {
-    const { view, lazyWebhooks } = this.#broker
+    const { view, webhooks } = this.#broker
     const changes = this.#states.map(async ({ state: { queueId } }) => {
       const topic = view.image.topicNamesById.get(queueId.topicId)
       if (topic === undefined) return
@@ -80,19 +78,19 @@ export class NodeWaits {
     await Promise.all(changes)
     for (const shard of this.#shards) shard.clockAdvanced()
     for (const queue of this.#queues) queue.skip(ms)
-    lazyWebhooks.present?.skip(ms)
+    webhooks.skip(ms)
   }
 
   get #shards() {
-    return this.#broker.lazySchedules.present?.shards() ?? []
+    return this.#broker.schedules.shards()
   }
 
   get #queues() {
-    return this.#broker.lazyQueues.present?.active() ?? []
+    return this.#broker.queues.active()
   }
 
   get #states() {
-    return this.#broker.lazyQueues.present?.coordinator.states() ?? []
+    return this.#broker.queues.coordinator.states()
   }
 }
 

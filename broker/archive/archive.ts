@@ -84,14 +84,17 @@ export class Archive implements ArchiveServices {
     this.#backup = new ClusterBackup(this)
     this.points = new RestorePoints(this, this.#backup, () => this.#archivedPartitions())
     this.#log = quietLog(runtime.log, runtime.clock)
-    this.#follow([...view.image.topics.values()])
     this.#unsubscribe = view.subscribe(({ version }, { changedTopics, changedPartitions, removedTopics, isArchiveProgress }) => {
       if (!isArchiveProgress) this.#backup.contentVersion = version
       for (const { topicId } of removedTopics) this.#lenders.delete(topicId)
       this.#follow(changedTopics)
       if (changedPartitions.length + removedTopics.length > 0) this.#endLostEpochs()
     })
-    runtime.timers.nextTurn(() => this.#tick())
+  }
+
+  start(): void {
+    this.#follow([...this.node.view.image.topics.values()])
+    if (this.#timer !== undefined) this.node.runtime.timers.nextTurn(() => this.#tick())
   }
 
   get stats(): ArchiveStats {
@@ -207,7 +210,7 @@ export class Archive implements ArchiveServices {
       if (ids.size > 0) this.#lenders.set(topicId, ids)
       else this.#lenders.delete(topicId)
     }
-    // Other features also raise the feature level that loads this service. It has no periodic work until the cluster uses an archive.
+    // There is no periodic work until the cluster uses an archive.
     if (this.#timer === undefined && (config.archive.url !== '' || changed.some(({ archives }) => archives !== undefined)))
       this.#timer = runtime.timers.every(Math.min(TICK_MS, config.archive.everyMs / 2), () => this.#tick())
   }

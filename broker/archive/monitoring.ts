@@ -4,14 +4,13 @@
  */
 import type { Access } from '../access/access.ts'
 import { visibleTo } from '../access/topic-visibility.ts'
-import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import type { NodeServices } from '../membership/services.ts'
 import { collected, type Family, labelled, type Metrics, type Scrape, unlabelled } from '../telemetry/metrics.ts'
 import type { HealthReason } from '../telemetry/warnings.ts'
 import type { Archive } from './archive.ts'
 import { isBehind, type NodeProgress, type PointProgress } from './progress.ts'
 
-export type ArchiveMonitoringDeps = Pick<NodeServices, 'config' | 'time' | 'view'> & { readonly lazyArchive: LazyCoordinator<Archive> }
+export type ArchiveMonitoringDeps = Pick<NodeServices, 'config' | 'time' | 'view'> & { readonly archive: Archive }
 
 interface Totals {
   readonly lagMs: number
@@ -96,7 +95,7 @@ export const METRICS: Metrics<ArchiveMonitoringDeps> = [
   ]),
 ]
 
-function snapshotOf({ config, view, lazyArchive: { loaded: archive } }: ArchiveMonitoringDeps, { max }: Scrape) {
+function snapshotOf({ config, view, archive }: ArchiveMonitoringDeps, { max }: Scrape) {
   if (config.archive.url === '') return undefined
   const partitions = archive.report().partitions.map(({ topic, partition, progress }) => {
     const { sizeBytes = 0, borrowedBytes = 0 } = view.image.topics.get(topic)?.archives?.get(partition) ?? {}
@@ -122,7 +121,7 @@ function totalOf(parts: readonly Totals[]): Totals {
   }
 }
 
-export function healthWarnings(access: Access, { config, time, lazyArchive: { loaded: archive } }: ArchiveMonitoringDeps): HealthReason[] {
+export function healthWarnings(access: Access, { config, time, archive }: ArchiveMonitoringDeps): HealthReason[] {
   return [
     ...archiveWarnings(access, archive.report(), config.archive.everyMs, time.now()),
     ...pointWarnings(archive.points.taker.progress),

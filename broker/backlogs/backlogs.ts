@@ -18,7 +18,10 @@ export class Backlogs implements BacklogGate {
     this.#unsubscribe = broker.view.subscribe((_, { changedTopics, isArchiveProgress }) => {
       if (!isArchiveProgress) this.#review(changedTopics)
     })
-    this.#review(broker.view.image.topics.values())
+  }
+
+  start(): void {
+    this.#review(this.#broker.view.image.topics.values())
   }
 
   /** The measured partitions that this node leads. */

@@ -1,13 +1,12 @@
 /** The metrics and health warnings of the partitions with `backlog.max.records` that this node leads. */
 import type { Access } from '../access/access.ts'
-import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import type { NodeServices } from '../membership/services.ts'
 import { labelled, type Metrics, type Scrape, unlabelled, worstRows } from '../telemetry/metrics.ts'
 import { blockedProblem, type HealthReason, type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
 import type { Backlogs } from './backlogs.ts'
 import type { PartitionBacklog } from './partition-backlog.ts'
 
-export type BacklogMonitoringDeps = Pick<NodeServices, 'counters'> & { readonly lazyBacklogs: LazyCoordinator<Backlogs> }
+export type BacklogMonitoringDeps = Pick<NodeServices, 'counters'> & { readonly backlogs: Backlogs }
 
 export const METRICS: Metrics<BacklogMonitoringDeps> = [
   labelled(
@@ -34,8 +33,8 @@ export const METRICS: Metrics<BacklogMonitoringDeps> = [
   ]),
 ]
 
-function fullestPartitions({ lazyBacklogs }: BacklogMonitoringDeps, scrape: Scrape) {
-  const rows = lazyBacklogs.loaded.partitions.map((backlog) => ({
+function fullestPartitions({ backlogs }: BacklogMonitoringDeps, scrape: Scrape) {
+  const rows = backlogs.partitions.map((backlog) => ({
     topic: backlog.partition.topic,
     partition: backlog.partition.partition,
     backlog,
@@ -57,8 +56,8 @@ const TOPICS: ResourceType<Backlogs['failures'][number]> = {
   mayDescribe: (access, { topic }) => access.allows('describe', 'topic', topic),
 }
 
-export function healthWarnings(access: Access, { lazyBacklogs }: BacklogMonitoringDeps): HealthReason[] {
-  const { partitions, failures } = lazyBacklogs.loaded
+export function healthWarnings(access: Access, { backlogs }: BacklogMonitoringDeps): HealthReason[] {
+  const { partitions, failures } = backlogs
   const problemOf = ({ summary, groups: [slowest] }: PartitionBacklog): string =>
     slowest !== undefined && access.allows('describe', 'group', slowest.group)
       ? `${summary}; the slowest group is ${slowest.group}`

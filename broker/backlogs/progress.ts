@@ -10,7 +10,6 @@ import { nodeContext } from '../records/node-context.ts'
 import { type Router, THIS_NODE } from '../records/router.ts'
 
 export type ProgressDeps = { readonly router: Router<RemoteGroups> } & Pick<PartitionServices, 'connectionBudget'> &
-  Readonly<Record<'lazyGroups' | 'lazyQueues', { load(): Promise<unknown> }>> &
   GroupsDeps &
   ListQueuesDeps
 
@@ -49,7 +48,6 @@ export async function fetchProgress(broker: ProgressDeps, { name, topicId, confi
 async function queueProgress(broker: ProgressDeps, topicId: string): Promise<TopicProgress> {
   const groups = new Map<string, Map<number, Progress>>()
   if (!broker.view.image.topics.has(QUEUE_STATE_TOPIC)) return groups
-  await broker.lazyQueues.load()
   for (const queue of await listQueues(broker, { topicId }, 0)) {
     const { group, partition, nextOffset, ready, blocked, delayed, leased, dead, totals, finishedAhead } = queue
     const finished = totals.completed + totals.deadLettered + totals.filtered + totals.superseded + totals.duplicates + totals.overdue
@@ -64,7 +62,6 @@ async function queueProgress(broker: ProgressDeps, topicId: string): Promise<Top
 
 export async function committedProgress(broker: ProgressDeps, group: string, topicId: string): Promise<Map<number, Progress>> {
   if (!broker.view.image.topics.has(CONSUMER_OFFSETS_TOPIC)) return new Map()
-  await broker.lazyGroups.load()
   const coordinator = { topic: CONSUMER_OFFSETS_TOPIC, partition: broker.groups.topic.partitionOf(group)?.number ?? 0 }
   const request = { group, memberId: undefined, partitions: [] }
   const { partitions } = await broker.router.toLeader(THIS_NODE, coordinator, {

@@ -9,6 +9,7 @@ import type { FailingTasks } from '../limits/failing-tasks.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import type { InternalTopic } from './internal-topic.ts'
+import { everyOnceUsed } from './once-used.ts'
 
 /** The interval for calling `onTick` and for reloading failed shards. */
 const TICK_MS = 100
@@ -63,13 +64,18 @@ export class Leadership<S extends { close(reason: TidemarkError): void }> {
 
   constructor(parts: LeadershipParts<S>) {
     this.#parts = parts
-    const { runtime, view, topic } = parts
+    const { view, topic } = parts
     this.#unsubscribe = view.subscribe((_image, { changedTopics, removedTopics }) => {
       // Check leadership after a change to any topic, because a partition's log may have been opened since the last check.
       if (changedTopics.length + removedTopics.length > 0) this.#reviewSoon()
       if (changedTopics.some(({ name }) => name === topic.name)) this.#reviewWhenOpened()
     })
-    this.#review = runtime.timers.every(REVIEW_PERIOD_MS, () => this.review())
+    this.#review = everyOnceUsed(
+      parts,
+      () => topic.metadata !== undefined,
+      REVIEW_PERIOD_MS,
+      () => this.review(),
+    )
     this.#reviewSoon()
     this.#reviewWhenOpened()
   }

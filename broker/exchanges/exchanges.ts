@@ -42,7 +42,7 @@ export class Exchanges implements QueueHost {
   /** The consumers of this node's sessions, including those that are being added. */
   readonly consumerIds: Set<string> = new Set()
   readonly #status: LinkStatus
-  readonly #timer: Timer
+  #timer: Timer | undefined
   readonly #unsubscribe: () => void
   #applied: MetadataImage
   #isCleaning = false
@@ -56,8 +56,13 @@ export class Exchanges implements QueueHost {
     this.topology = new TopologyClient(broker)
     this.replies = new Replies(broker)
     this.#applied = broker.view.image
-    this.#timer = broker.runtime.timers.every(TICK_MS, () => this.#tick())
     this.#unsubscribe = broker.view.subscribe((image, delta) => this.#apply(image, delta))
+  }
+
+  /** Starts the periodic work if the cluster has a queue or this node a session. */
+  start(): void {
+    if (this.#closed !== undefined || this.broker.view.image.topology.queues.size + this.sessions.size === 0) return
+    this.#timer ??= this.broker.runtime.timers.every(TICK_MS, () => this.#tick())
   }
 
   get memoryBytes(): number {
@@ -91,7 +96,7 @@ export class Exchanges implements QueueHost {
 
   close(reason: TidemarkError): void {
     this.#closed = reason
-    this.#timer.cancel()
+    this.#timer?.cancel()
     this.#unsubscribe()
     for (const session of this.sessions.values()) session.fail(reason)
     for (const queue of this.queues.values()) queue.close(reason)
@@ -107,6 +112,7 @@ export class Exchanges implements QueueHost {
     if (changedAccess.length > 0) for (const session of this.sessions.values()) session.authorize()
     const { queues, consumers } = this.#applied.topology
     this.#applied = image
+    if (queues !== image.topology.queues) this.start()
     if (queues === image.topology.queues && consumers === image.topology.consumers && changedNodes.length + removedTopics.length === 0)
       return
     for (const [id, queue] of this.queues) {

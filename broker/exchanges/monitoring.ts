@@ -1,6 +1,5 @@
 /** The metrics and health warnings of the exchanges. A durable queue also has those of the queue engine. */
 import type { Access } from '../access/access.ts'
-import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import { type Metrics, unlabelled } from '../telemetry/metrics.ts'
 import { type HealthReason, type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
 import type { Exchanges } from './exchanges.ts'
@@ -9,7 +8,7 @@ import type { Usage } from './services.ts'
 import { MemoryStore } from './stores/memory-store.ts'
 
 export interface ExchangeMonitoringDeps {
-  readonly lazyExchanges: LazyCoordinator<Exchanges>
+  readonly exchanges: Exchanges
 }
 
 export const METRICS: Metrics<ExchangeMonitoringDeps> = [
@@ -23,28 +22,28 @@ export const METRICS: Metrics<ExchangeMonitoringDeps> = [
     {
       name: 'tidemark_exchange_consumers',
       help: 'Consumers that are connected to the node',
-      read: ({ lazyExchanges }) => lazyExchanges.loaded.consumerIds.size,
+      read: ({ exchanges }) => exchanges.consumerIds.size,
     },
     {
       name: 'tidemark_exchange_blocked_connections',
       help: 'Connections that are blocked until their messages are stored',
-      read: ({ lazyExchanges }) => countBlocked(lazyExchanges.loaded, 0),
+      read: ({ exchanges }) => countBlocked(exchanges, 0),
     },
     {
       name: 'tidemark_exchange_temporary_bytes',
       help: 'Memory of the messages in temporary queues',
-      read: ({ lazyExchanges }) => lazyExchanges.loaded.usage.temporaryBytes,
+      read: ({ exchanges }) => exchanges.usage.temporaryBytes,
     },
     {
       name: 'tidemark_exchange_unacknowledged_bytes',
       help: 'Memory of the unacknowledged deliveries',
-      read: ({ lazyExchanges }) => lazyExchanges.loaded.usage.retainedBytes,
+      read: ({ exchanges }) => exchanges.usage.retainedBytes,
     },
   ]),
 ]
 
 function counter(name: string, field: Exclude<keyof Usage, 'memoryWaiters'>, help: string) {
-  return { name, help, type: 'counter', read: ({ lazyExchanges }: ExchangeMonitoringDeps) => lazyExchanges.loaded.usage[field] } as const
+  return { name, help, type: 'counter', read: ({ exchanges }: ExchangeMonitoringDeps) => exchanges.usage[field] } as const
 }
 
 function countBlocked({ sessions, broker }: Exchanges, minMs: number): number {
@@ -58,15 +57,15 @@ const QUEUES: ResourceType<LiveQueue> = {
   mayDescribe: (access, { stored }) => access.allows('describe', 'topic', stored.resource),
 }
 
-export function healthWarnings(access: Access, { lazyExchanges }: ExchangeMonitoringDeps): HealthReason[] {
-  const blockedCount = countBlocked(lazyExchanges.loaded, lazyExchanges.loaded.broker.router.failoverMs)
-  const warnings = resourceWarnings(access, QUEUES, [...lazyExchanges.loaded.queues.values()], {
+export function healthWarnings(access: Access, { exchanges }: ExchangeMonitoringDeps): HealthReason[] {
+  const blockedCount = countBlocked(exchanges, exchanges.broker.router.failoverMs)
+  const warnings = resourceWarnings(access, QUEUES, [...exchanges.queues.values()], {
     TEMPORARY_QUEUE_FULL: ({ store }) =>
       store instanceof MemoryStore && store.wasRecentlyFull
         ? 'is blocking its publishers for lack of memory; consume faster, make it durable, or raise limits.state_memory'
         : undefined,
   })
-  const waitingCount = lazyExchanges.loaded.usage.memoryWaiters.size
+  const waitingCount = exchanges.usage.memoryWaiters.size
   if (waitingCount > 0)
     warnings.push({
       code: 'CONSUMERS_BLOCKED',

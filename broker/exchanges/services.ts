@@ -6,7 +6,6 @@ import type {
   QueueHomeRequest,
   QueueHomeResponse,
 } from '../../protocol/gen/tidemark/v1/exchange_nodes.ts'
-import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import type { StaleLeases } from '../membership/stale-leases.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import type { ManagedQueueDeps } from '../queues/operations/managed-queues.ts'
@@ -25,7 +24,7 @@ export interface RemoteExchanges {
 
 export type ExchangeDeps = {
   readonly router: Router<RemoteExchanges>
-  readonly lazyTransactions: LazyCoordinator<Transactions>
+  readonly transactions: Transactions
   /** See `../membership/metadata-lease.ts`. */
   readonly hasMetadataLease: () => boolean
   readonly staleLeases: StaleLeases

@@ -7,23 +7,22 @@ import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { MetadataView } from '../../controller/feed/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/naming/internal-topics.ts'
-import { Lazy } from '../../runtime/lazy.ts'
 import type { Clock, Runtime, Timer } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
 import type { AccessControl } from '../access/access-control.ts'
-import type { NodeConfig } from '../config/node-config.ts'
 import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
+import { everyOnceUsed } from '../coordinator/once-used.ts'
 import type { Decision, Shard } from '../coordinator/shard.ts'
 import { PartitionShardLog } from '../coordinator/shard-log.ts'
 import { Shards } from '../coordinator/shards.ts'
 import type { FailingTasks } from '../limits/failing-tasks.ts'
 import { TimeSlices } from '../limits/time-slices.ts'
-import type { NodeServices } from '../membership/services.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
+import type { PartitionServices } from '../partitions/services.ts'
 import type { ClassicEnvironment } from './classic-group.ts'
 import type { GroupLimits } from './eviction.ts'
 import type { GroupRecord } from './group-state.ts'
-import type { GroupTransactions, GroupTransactionsParts } from './group-transactions.ts'
+import { GroupTransactions, type GroupTransactionsParts } from './group-transactions.ts'
 import { ImageTopics } from './image-topics.ts'
 import type { GroupLag } from './lag.ts'
 import { GROUPS, type LiveGroup } from './live-group.ts'
@@ -70,17 +69,14 @@ export interface CoordinatorParts {
   readonly inquire: GroupTransactionsParts['inquire']
 }
 
-export function createCoordinator({
-  config,
-  cluster,
-  stateMemory,
-  ...parts
-}: Pick<CoordinatorParts, 'runtime' | 'failingTasks' | 'time' | 'partitions' | 'acls' | 'inquire'> & {
-  readonly config: NodeConfig
-  readonly stateMemory: GroupLimits['stateMemory']
-  readonly cluster: Pick<NodeServices, 'view' | 'controller'> & { readonly isUpToDate: boolean; readonly staleLeaderMaxMs: number }
-}): GroupCoordinator {
-  const { view, controller } = cluster
+export function createCoordinator(
+  broker: Pick<
+    PartitionServices,
+    'config' | 'controller' | 'failingTasks' | 'guard' | 'partitions' | 'runtime' | 'stateMemory' | 'time' | 'view'
+  >,
+  parts: Pick<CoordinatorParts, 'graceMs' | 'inquire' | 'isUpToDate'>,
+): GroupCoordinator {
+  const { config, view, controller, runtime, time, partitions, failingTasks, stateMemory } = broker
   const { nodeId, groups } = config
   const topic = new InternalTopic({
     name: CONSUMER_OFFSETS_TOPIC,
@@ -92,14 +88,17 @@ export function createCoordinator({
   return new GroupCoordinator({
     ...parts,
     nodeId,
+    runtime,
+    time,
     view,
+    partitions,
+    failingTasks,
+    acls: broker.guard?.control,
     topic,
     offsetsRetentionMs: groups.offsetsRetentionMs,
     limits: { ...config.limits, stateMemory },
     joinDelayMs: groups.joinDelayMs,
     membersMax: config.limits.groupMembersMax,
-    isUpToDate: () => cluster.isUpToDate,
-    graceMs: () => cluster.staleLeaderMaxMs,
   })
 }
 
@@ -109,9 +108,8 @@ export class GroupCoordinator {
   /** Joins and leaves of all protocols run in these slices, because each can take time in proportion to the group's size. */
   readonly slices: TimeSlices
   readonly lags: TtlCache<ReadonlyMap<string, GroupLag>>
-  /** The groups' part in transactions. It is loaded on first use. */
-  readonly transactions: Lazy<GroupTransactions> = new Lazy(() => this.#loadTransactions())
-  #transactions: GroupTransactions | undefined
+  /** The groups' part in transactions. */
+  readonly transactions: GroupTransactions
   readonly #parts: CoordinatorParts
   readonly #shards: Shards<LiveGroup, GroupRecord>
   readonly #unsubscribe: () => void
@@ -151,9 +149,16 @@ export class GroupCoordinator {
       this.#haveAclsChanged ||= changedAccess.some(({ before, after }) => (before ?? after)?.$case === 'acl')
       if (this.#dirtyTopics.size > 0 || this.#haveAclsChanged) this.#scheduleMetadataUpdate()
     })
+    const retentionMs = this.offsetIdleMs
+    this.transactions = new GroupTransactions({ runtime, inquire: parts.inquire, context: () => ({ ...this.#context(), retentionMs }) })
     this.lags = new TtlCache(runtime.clock, LAG_CACHE_TTL_MS)
     const expiryPeriodMs = Math.min(EXPIRY_PERIOD_MAX_MS, this.offsetIdleMs * EXPIRY_PERIOD_FRACTION)
-    this.#expiryTimer = runtime.timers.every(expiryPeriodMs, () => void this.#expiry.run())
+    this.#expiryTimer = everyOnceUsed(
+      parts,
+      () => parts.topic.metadata !== undefined,
+      expiryPeriodMs,
+      () => void this.#expiry.run(),
+    )
   }
 
   /** Offsets can expire or be evicted once they have been unused for this long. */
@@ -205,19 +210,10 @@ export class GroupCoordinator {
     this.#shards.close(reason)
   }
 
-  /** Loads the code that the replayed groups need. */
+  /** Loads the engine for regular expressions if the replayed groups need it. */
   async #prepare(groups: readonly LiveGroup[]): Promise<void> {
     const members = groups.flatMap(({ state }) => [...state.members.values()])
     if (members.some(({ topicPattern }) => topicPattern !== '')) await this.patterns.load()
-    if (groups.some(({ state }) => state.pending.size > 0)) await this.transactions.load()
-  }
-
-  async #loadTransactions(): Promise<GroupTransactions> {
-    const { GroupTransactions } = await import('./group-transactions.ts')
-    const { runtime, inquire } = this.#parts
-    const retentionMs = this.offsetIdleMs
-    this.#transactions = new GroupTransactions({ runtime, inquire, context: () => ({ ...this.#context(), retentionMs }) })
-    return this.#transactions
   }
 
   #onTick(shard: GroupShard): void {
@@ -227,7 +223,7 @@ export class GroupCoordinator {
       if (group.needsRebalance || group.isAssignmentDue(nowMs)) this.#rebalance(shard, group)
       if (group.state.members.size > 0) this.#expireSessions(shard, group, nowMs)
       else this.#tickClassic(shard, group, nowMs)
-      if (group.state.pending.size > 0) this.#transactions?.inquireOverdue(shard, group)
+      if (group.state.pending.size > 0) this.transactions.inquireOverdue(shard, group)
     }
   }
 

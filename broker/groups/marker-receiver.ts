@@ -9,6 +9,6 @@ export function groupReceiver({ groups }: { readonly groups: GroupCoordinator },
       await groups.topic.ensure()
       return { topic: groups.topic.name, partition: groups.topic.partitionOf(group)?.number ?? 0 }
     },
-    end: async (marker) => (await groups.transactions.load()).end(await groups.shardOf(group), group, marker),
+    end: async (marker) => groups.transactions.end(await groups.shardOf(group), group, marker),
   }
 }

@@ -8,7 +8,6 @@ import { type GroupsDeps, type GroupTopics, listGroups, type RemoteGroups } from
 
 export type TopicGroupsDeps = {
   readonly router: Router<RemoteGroups>
-  readonly lazyGroups: { load(): Promise<unknown> }
 } & Pick<PartitionServices, 'connectionBudget'> &
   GroupsDeps
 
@@ -35,7 +34,6 @@ export function listOnCoordinators(broker: TopicGroupsDeps): Promise<GroupTopics
 
 async function listOn(broker: TopicGroupsDeps, nodeId: number): Promise<GroupTopics> {
   if (nodeId < 0) throw unavailable()
-  await broker.lazyGroups.load()
   return broker.router.toNode<GroupTopics>(THIS_NODE, nodeId, {
     kind: 'read',
     timeoutMs: TIMEOUT_MS,

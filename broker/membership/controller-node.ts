@@ -38,7 +38,7 @@ export interface ControllerNodeParts {
   readonly store: RaftStore
   /** Number of metadata batches between snapshots. Undefined selects the default. */
   readonly snapshotEvery: number | undefined
-  readonly channels: () => Promise<PeerChannels>
+  readonly channels: PeerChannels
   readonly claimed: (sender: QuorumSender) => void
   readonly addressOf: (nodeId: number) => PeerAddress | undefined
   /** Fetches the voters of the existing cluster when this node joins one. */

@@ -31,7 +31,7 @@ export interface LinkMonitorParts {
   /** Whether this node has current metadata. */
   readonly isUpToDate: () => boolean
   readonly view: MetadataView
-  readonly channels: () => Promise<PeerChannels>
+  readonly channels: PeerChannels
   /** Called when a link has broken. */
   readonly reportDue: () => void
 }
@@ -151,9 +151,9 @@ export class LinkMonitor {
   async #ping(peer: NodeMetadata, pending: Pending): Promise<void> {
     const { channels, runtime } = this.#parts
     pending.isPinging = true
-    const result = await channels()
-      .then((loaded) => loaded[pending.mustConnect ? 'probe' : 'ping'](peer, runtime.timers, this.#brokenTicks * this.#tickMs))
-      .catch(() => 'failed')
+    const result = await channels[pending.mustConnect ? 'probe' : 'ping'](peer, runtime.timers, this.#brokenTicks * this.#tickMs).catch(
+      () => 'failed',
+    )
     pending.isPinging = false
     pending.isRefusing = result === 'refused'
     // A broker that accepts a connection and then closes it may be at a connection limit. Demoting it would only move the overload.

@@ -53,7 +53,7 @@ export interface OtherClusterParts {
   readonly config: NodeConfig
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>
   readonly directory: ClaimedDirectory
-  readonly channels: () => Promise<PeerChannels>
+  readonly channels: PeerChannels
   /** The address at which other nodes reach this one. */
   readonly address: PeerAddress
   /** Stops the node with a fatal error. */
@@ -148,7 +148,7 @@ export class OtherCluster {
     if (contact === undefined) return
     // Fetch beyond the end of the log, because only the cluster id and the voters are needed from the response.
     const request = { clusterId: '', nodeId: config.nodeId, fromOffset: Number.MAX_SAFE_INTEGER, maxWaitMs: 0 }
-    const result = await (await channels())
+    const result = await channels
       .call(contact, ControllerService.fetchMetadata, request, { timeoutMs: PROBE_TIMEOUT_MS })
       .catch(() => undefined)
     const { clusterId = '', voters = [] } = result?.response ?? {}
@@ -165,9 +165,8 @@ export class OtherCluster {
   async #probe(own: string): Promise<{ readonly isKnown: boolean; readonly other: string | undefined }> {
     const { config, channels, address } = this.#parts
     const others = config.join.filter(({ host, port }) => host !== address.host || port !== address.port)
-    const peers = await channels()
     const results = await Promise.allSettled(
-      others.map((contact) => peers.call(contact, ClusterService.describeCluster, {}, { timeoutMs: PROBE_TIMEOUT_MS })),
+      others.map((contact) => channels.call(contact, ClusterService.describeCluster, {}, { timeoutMs: PROBE_TIMEOUT_MS })),
     )
     const ids = results
       .flatMap((result) => (result.status === 'fulfilled' ? [result.value.response.clusterId] : []))

@@ -28,7 +28,7 @@ const RETRY_MS = 500
 export interface ReachabilityParts {
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>
   readonly view: MetadataView
-  readonly channels: () => Promise<PeerChannels>
+  readonly channels: PeerChannels
   readonly nodeId: number
   readonly timeoutMs: number
   readonly signal: AbortSignal
@@ -68,7 +68,7 @@ async function failingBrokers({ view, channels, signal }: ReachabilityParts, sel
     ({ nodeId, roles, fenced, shuttingDown }) => nodeId !== self.nodeId && roles.includes('broker') && !fenced && !shuttingDown,
   )
   const results = onePerMachine(brokers).map(async (broker) =>
-    (await channels()).call(broker, ControllerService.probeNode, self, { timeoutMs: CALL_TIMEOUT_MS, signal }).then(
+    channels.call(broker, ControllerService.probeNode, self, { timeoutMs: CALL_TIMEOUT_MS, signal }).then(
       // Version 0.2.0 sets only `refused`.
       ({ response }) => (response.unreachable || response.refused ? [broker.nodeId] : []),
       () => [],

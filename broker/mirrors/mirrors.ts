@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { isCopying, type StoredMirror } from '../../controller/metadata/mirror-state.ts'
 import type { Timer } from '../../runtime/runtime.ts'
+import { everyOnceUsed } from '../coordinator/once-used.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { PartitionCopy } from './partition-copy.ts'
 import type { Link, MirrorReport, MirrorServices } from './services.ts'
@@ -23,13 +24,22 @@ interface LocalMirror {
 export class Mirrors {
   readonly #broker: MirrorServices
   readonly #mirrors = new Map<string, LocalMirror>()
-  readonly #timer: Timer
+  #timer: Timer | undefined
   readonly #unsubscribe: () => void
 
   constructor(broker: MirrorServices) {
     this.#broker = broker
-    this.#timer = broker.runtime.timers.every(TICK_MS, () => this.#tick())
     this.#unsubscribe = broker.view.subscribe(() => this.#endOutdatedSessions())
+  }
+
+  start(): void {
+    const { view } = this.#broker
+    this.#timer = everyOnceUsed(
+      this.#broker,
+      () => view.image.mirrors.size > 0,
+      TICK_MS,
+      () => this.#tick(),
+    )
   }
 
   /** This node's part of a mirror. */
@@ -54,7 +64,7 @@ export class Mirrors {
   }
 
   close(): void {
-    this.#timer.cancel()
+    this.#timer?.cancel()
     this.#unsubscribe()
     for (const { session } of this.#mirrors.values()) session?.close()
   }

@@ -3,7 +3,6 @@ import { responsibleNode } from '../../controller/metadata/lookup.ts'
 import { topicsOfMirror } from '../../controller/metadata/mirror-state.ts'
 import { type Access, CLUSTER_NAME } from '../access/access.ts'
 import { visibleTo } from '../access/topic-visibility.ts'
-import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import { collected, labelled, type Metrics, type Scrape, unlessEmpty, worstRows } from '../telemetry/metrics.ts'
 import { type HealthReason, listedWarnings } from '../telemetry/warnings.ts'
 import type { Mirrors } from './mirrors.ts'
@@ -11,15 +10,15 @@ import type { MirrorPartition, MirrorServices } from './services.ts'
 import { ownerProblem } from './settings.ts'
 import { perCause } from './summaries.ts'
 
-export type MirrorMonitoringDeps = Pick<MirrorServices, 'view' | 'guard' | 'config'> & { readonly lazyMirrors: LazyCoordinator<Mirrors> }
+export type MirrorMonitoringDeps = Pick<MirrorServices, 'view' | 'guard' | 'config'> & { readonly mirrors: Mirrors }
 
 /** A paused mirror causes a warning when it is this far behind. */
 const PAUSED_MINUTES = 10
 
 type Statuses = ReturnType<typeof statusesOf>
 
-function statusesOf({ view, lazyMirrors }: MirrorMonitoringDeps) {
-  return [...view.image.mirrors.values()].map((stored) => ({ mirror: stored.name, stored, ...lazyMirrors.loaded.report(stored.name) }))
+function statusesOf({ view, mirrors }: MirrorMonitoringDeps) {
+  return [...view.image.mirrors.values()].map((stored) => ({ mirror: stored.name, stored, ...mirrors.report(stored.name) }))
 }
 
 export const METRICS: Metrics<MirrorMonitoringDeps> = [
@@ -103,7 +102,7 @@ export function healthWarnings(access: Access, broker: MirrorMonitoringDeps): He
     )
     addPerCause(
       'MIRROR_FAILING',
-      broker.lazyMirrors.loaded.failingCopies(mirror).map(({ progress }) => progress),
+      broker.mirrors.failingCopies(mirror).map(({ progress }) => progress),
     )
     for (const { topic, message, uncopied } of warnings) {
       if (uncopied !== undefined) add('MIRROR_SOURCE_WRITTEN', topic, message)

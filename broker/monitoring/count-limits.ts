@@ -24,12 +24,12 @@ const WARNING_PERCENT = 70
 
 export type CountLimitsDeps = HealthDeps & {
   readonly stateMemory: StateMemory
-  readonly lazyGroups: { readonly present: GroupCoordinator | undefined }
-  readonly lazyQueues: { readonly present: Queues | undefined }
-  readonly lazySchedules: { readonly present: Schedules | undefined }
-  readonly lazyRegistry: { readonly present: Registry | undefined }
-  readonly lazyShares: { readonly present: ShareGroups | undefined }
-  readonly lazyTransactions: { readonly present: Transactions | undefined }
+  readonly groups: GroupCoordinator
+  readonly queues: Queues
+  readonly schedules: Schedules
+  readonly registry: Registry
+  readonly shares: ShareGroups
+  readonly transactions: Transactions
 }
 
 export interface CountLimit {
@@ -54,31 +54,31 @@ export const COUNT_LIMITS: readonly CountLimit[] = [
     name: 'limits.transactions',
     entries: 'transactional producers on this node',
     remedy: 'reuse transactional ids and clients, lower limits.transactional_id_expiry, or raise the limit',
-    used: ({ lazyTransactions }) => lazyTransactions.present?.coordinator.producerCount ?? 0,
+    used: ({ transactions }) => transactions.coordinator.producerCount,
     max: ({ config }) => config.limits.transactionsMax,
   },
   {
     name: 'limits.groups',
     entries: 'consumer groups on this node',
     remedy: 'run `tidemark group delete` for unused groups, set a short groups.offsets_retention, or raise the limit',
-    used: ({ lazyGroups }) => lazyGroups.present?.groupCount ?? 0,
+    used: ({ groups }) => groups.groupCount,
     max: ({ config }) => config.limits.groupsMax,
   },
   {
     name: 'limits.group_offsets',
     entries: 'committed offsets on this node',
     remedy: 'run `tidemark group delete` for unused groups, set a short groups.offsets_retention, or raise the limit',
-    used: ({ lazyGroups }) => lazyGroups.present?.offsetCount ?? 0,
+    used: ({ groups }) => groups.offsetCount,
     max: ({ config }) => config.limits.groupOffsetsMax,
   },
   {
     name: 'limits.group_members',
     entries: 'members of the largest group on this node',
     remedy: 'stop idle consumers, or raise the limit',
-    used: ({ lazyGroups, lazyShares }) =>
+    used: ({ groups, shares }) =>
       Math.max(
-        maxOf(lazyGroups.present?.shards(), ({ busy }) => maxOf(busy, ({ state, classic }) => state.members.size + classic.members.size)),
-        maxOf(lazyShares.present?.all(), ({ members }) => members.size),
+        maxOf(groups.shards(), ({ busy }) => maxOf(busy, ({ state, classic }) => state.members.size + classic.members.size)),
+        maxOf(shares.all(), ({ members }) => members.size),
       ),
     max: ({ config }) => config.limits.groupMembersMax,
   },
@@ -86,29 +86,28 @@ export const COUNT_LIMITS: readonly CountLimit[] = [
     name: 'queues.max',
     entries: 'queue partitions on this node',
     remedy: 'run `tidemark queue delete` for unused queues, or raise the limit',
-    used: ({ lazyQueues }) => lazyQueues.present?.coordinator.queueCount ?? 0,
+    used: ({ queues }) => queues.coordinator.queueCount,
     max: ({ config }) => config.queues.max,
   },
   {
     name: 'queues.unfinished',
     entries: 'tracked jobs of the fullest queue partition on this node',
     remedy: 'find the queue with `tidemark queue list` and fix its failing jobs, or raise the limit',
-    used: ({ lazyQueues }) => maxOf(lazyQueues.present?.coordinator.shards(), ({ busy }) => maxOf(busy, ({ state }) => state.trackedCount)),
+    used: ({ queues }) => maxOf(queues.coordinator.shards(), ({ busy }) => maxOf(busy, ({ state }) => state.trackedCount)),
     max: ({ config }) => config.queues.unfinished,
   },
   {
     name: 'queues.dedupe_ids',
     entries: 'deduplication values of the fullest queue on this node',
     remedy: 'shorten jobs.dedupe.window.ms of its topic, or raise the limit',
-    used: ({ lazyQueues }) =>
-      maxOf(lazyQueues.present?.coordinator.shards(), ({ busy }) => maxOf(busy, ({ state }) => state.options.claimCount)),
+    used: ({ queues }) => maxOf(queues.coordinator.shards(), ({ busy }) => maxOf(busy, ({ state }) => state.options.claimCount)),
     max: ({ config }) => config.queues.dedupeIds,
   },
   {
     name: 'limits.schema_bytes',
     entries: 'bytes in the schema registry',
     remedy: 'permanently delete unused subjects, or raise the limit',
-    used: ({ lazyRegistry }) => lazyRegistry.present?.bytes ?? 0,
+    used: ({ registry }) => registry.bytes,
     max: ({ config }) => config.limits.schemaBytesMax,
   },
   {
@@ -122,14 +121,14 @@ export const COUNT_LIMITS: readonly CountLimit[] = [
     name: 'delayed_records',
     entries: 'delayed records in the fullest partition of __scheduled on this node',
     remedy: 'run `tidemark delayed cancel` for records that are no longer needed',
-    used: ({ lazySchedules }) => maxOf(lazySchedules.present?.shards(), ({ waitingCount, dueCount }) => waitingCount + dueCount),
+    used: ({ schedules }) => maxOf(schedules.shards(), ({ waitingCount, dueCount }) => waitingCount + dueCount),
     max: () => PENDING_MAX,
   },
   {
     name: 'schedules',
     entries: 'schedules in the fullest partition of __scheduled on this node',
     remedy: 'run `tidemark schedule delete` for unused schedules',
-    used: ({ lazySchedules }) => maxOf(lazySchedules.present?.shards(), ({ recurring }) => recurring.count),
+    used: ({ schedules }) => maxOf(schedules.shards(), ({ recurring }) => recurring.count),
     max: () => SCHEDULES_MAX,
   },
   {

@@ -6,10 +6,10 @@
  * requires a log read, so it is cached until that record may have changed. A stalled group therefore causes no reads.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { countOffsets } from '../../protocol/records/offset-gaps.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { nextTurn } from '../../runtime/turns.ts'
-import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import type { GroupCoordinator } from '../groups/coordinator.ts'
 import type { GroupLagDeps } from '../groups/operations/group-lag.ts'
 import { partitionsOf } from '../groups/operations/group-lag.ts'
@@ -22,8 +22,8 @@ import { type JobRateCurve, JobRates } from './job-rates.ts'
 import { type LagCurve, LagCurves, POINT_MS } from './lag-curves.ts'
 
 export type LagHistoryDeps = GroupLagDeps & {
-  readonly lazyGroups: LazyCoordinator<GroupCoordinator>
-  readonly lazyQueues: LazyCoordinator<Queues>
+  readonly groups: GroupCoordinator
+  readonly queues: Queues
 }
 
 /** Number of partitions to process before yielding to the event loop. */
@@ -69,6 +69,7 @@ type Ends = Map<string, LogPosition | TidemarkError>
 
 export class LagHistory {
   readonly #broker: LagHistoryDeps
+  readonly #unsubscribe: () => void
   readonly #curves = new LagCurves()
   readonly #rates = new JobRates()
   /** The timestamp of the oldest unread record, for each group or queue that had lag in the last sample. */
@@ -78,7 +79,8 @@ export class LagHistory {
 
   constructor(broker: LagHistoryDeps) {
     this.#broker = broker
-    this.#scheduleSample()
+    this.#unsubscribe = broker.view.subscribe(() => this.#startIfUsed())
+    this.#startIfUsed()
   }
 
   /** The lag of a consumer group or, with `topic`, of its queue on that topic. */
@@ -92,7 +94,13 @@ export class LagHistory {
 
   close(): void {
     this.#isClosed = true
+    this.#unsubscribe()
     this.#timer?.cancel()
+  }
+
+  #startIfUsed(): void {
+    const { topics } = this.#broker.view.image
+    if (this.#timer === undefined && (topics.has(CONSUMER_OFFSETS_TOPIC) || topics.has(QUEUE_STATE_TOPIC))) this.#scheduleSample()
   }
 
   get #point(): number {
@@ -148,15 +156,15 @@ export class LagHistory {
 
   /** The queue partitions that this node coordinates, by the name of their curve. */
   #queues(): ReadonlyMap<string, readonly QueueSummary[]> {
-    const { lazyQueues, view } = this.#broker
-    const queues = lazyQueues.present?.coordinator.list().queues ?? []
+    const { view } = this.#broker
+    const { queues } = this.#broker.queues.coordinator.list()
     return Map.groupBy(queues, ({ group, topicId }) => nameOf(group, view.image.topicNamesById.get(topicId) ?? ''))
   }
 
   *#readers(queues: ReadonlyMap<string, readonly QueueSummary[]>): Iterable<Reader> {
-    const { lazyGroups, view } = this.#broker
+    const { groups, view } = this.#broker
     const topicOf = (topicId: string): string | undefined => view.image.topicNamesById.get(topicId)
-    for (const { entities } of lazyGroups.present?.shards() ?? [])
+    for (const { entities } of groups.shards())
       for (const { state, writtenOffset } of entities.values()) {
         const places = partitionsOf(state, this.#broker.groups.topics).flatMap((key): PartitionProgress[] => {
           const topic = topicOf(topicIdOf(key))

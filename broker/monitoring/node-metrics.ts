@@ -116,7 +116,7 @@ export const NODE_METRICS: Metrics<MonitoringDeps> = [
 async function healthOf(broker: MonitoringDeps, { context }: Scrape): Promise<NodeHealth> {
   const health = nodeHealth(context, broker)
   // Only the codes are exported. They name no topic or group, so the caller needs no permission on those.
-  return { ...health, warnings: [...health.warnings, ...(await featureWarnings(FULL_ACCESS, broker))] }
+  return { ...health, warnings: [...health.warnings, ...featureWarnings(FULL_ACCESS, broker)] }
 }
 
 function codesOf(reasons: readonly HealthReason[]): { readonly code: string }[] {

@@ -13,11 +13,10 @@
 import { ActiveController } from '../../controller/requests/active-controller.ts'
 import { CrashDetector } from '../../controller/liveness/crash-detector.ts'
 import { enableFeature } from '../../controller/requests/enable-feature.ts'
-import { LazyChannels } from '../../controller/peers/lazy-channels.ts'
 import { versionWithLevel } from '../../controller/metadata/feature-levels.ts'
 import { MetadataObserver } from '../../controller/feed/metadata-observer.ts'
 import { MetadataView } from '../../controller/feed/metadata-view.ts'
-import type { PeerAddress, PeerChannels, ProbeResult } from '../../controller/peers/peer-channels.ts'
+import { type PeerAddress, PeerChannels, type ProbeResult } from '../../controller/peers/peer-channels.ts'
 import type { RaftStore } from '../../controller/quorum/raft-store.ts'
 import type { LogReport, SpaceReport } from '../../controller/requests/requests.ts'
 import { StallDetector } from '../../controller/liveness/stall-detector.ts'
@@ -92,7 +91,7 @@ export class NodeLifecycle {
   #observer: MetadataObserver | undefined
   #registration: Registration | undefined
   #otherCluster: OtherCluster | undefined
-  readonly #channels: LazyChannels
+  readonly channels: PeerChannels
   /**
    * The address that other nodes connect to. It stays empty until this node is listening, because the address from its previous run may now
    * belong to another node.
@@ -113,15 +112,12 @@ export class NodeLifecycle {
     if (this.#stopSignal.aborted) this.#stopped.resolve()
     this.#stopSignal.addEventListener('abort', () => this.#stopped.resolve())
     this.view = new MetadataView(runtime.timers)
-    this.#channels = new LazyChannels(async () => {
-      const { PeerChannels } = await import('../../controller/peers/peer-channels.ts')
-      return new PeerChannels(runtime.clock, options.dial)
-    }, runtime.log)
+    this.channels = new PeerChannels(runtime.clock, options.dial)
     this.controller = new ActiveController({
       runtime,
       local: () => this.#controllerNode?.controller,
       view: this.view,
-      channels: () => this.loadChannels(),
+      channels: this.channels,
       leader: () => this.#addressOf(this.controllerId),
       contacts: () => this.#contacts(),
     })
@@ -205,7 +201,7 @@ export class NodeLifecycle {
         runtime: this.#runtime,
         nodeId,
         view: this.view,
-        channels: () => this.loadChannels(),
+        channels: this.channels,
         contacts,
         clusterId: this.#identity.clusterId,
       })
@@ -218,7 +214,7 @@ export class NodeLifecycle {
       config: this.#config,
       runtime: this.#runtime,
       directory: this.#options.directory,
-      channels: () => this.loadChannels(),
+      channels: this.channels,
       address,
       fail: (error) => this.#failed.resolve(error),
     })
@@ -228,7 +224,7 @@ export class NodeLifecycle {
     // Fetches the voters from the `join` addresses, and is called only if the store has no quorum state. If every start fetched them,
     // controllers that all use `join` would deadlock waiting for each other.
     const contacts = async () => {
-      const found = join.length > 0 ? await this.#fetchVoters(await this.loadChannels()) : []
+      const found = join.length > 0 ? await this.#fetchVoters() : []
       const parts = { config: this.#config, runtime: this.#runtime, controller: this.controller, signal: this.#stopSignal }
       if (this.#identity.clusterId !== '') await leaveQuorum(this.#identity, parts)
       return found
@@ -244,7 +240,7 @@ export class NodeLifecycle {
       agreedTime: () => this.#options.time.agreed(),
       store,
       snapshotEvery: this.#options.snapshotEvery,
-      channels: () => this.loadChannels(),
+      channels: this.channels,
       addressOf: (id) => (id === nodeId ? this.#address : this.registeredAddress(id)),
       claimed: (sender) => otherCluster.claimed(sender),
       contacts,
@@ -322,7 +318,7 @@ export class NodeLifecycle {
   /** Resolves once the node may lead partitions. */
   async enter(): Promise<void> {
     const { nodeId, stallTimeoutMs, sessionTimeoutMs, electionTimeoutMs, advertiseWaitMs: timeoutMs } = this.#config
-    const parts = { runtime: this.#runtime, nodeId, channels: () => this.loadChannels() }
+    const parts = { runtime: this.#runtime, nodeId, channels: this.channels }
     const detection = this.#controllerNode && { ...this.#controllerNode, ...parts, stallTimeoutMs, electionTimeoutMs }
     if (detection !== undefined) this.#detectors = [new CrashDetector(detection), new StallDetector(detection)]
     await this.#orFailure(whenReachable({ ...parts, view: this.view, timeoutMs, signal: this.#stopSignal }))
@@ -366,9 +362,8 @@ export class NodeLifecycle {
     const node = image.nodes.get(nodeId)
     if (clusterId !== image.clusterId || node?.nodeEpoch !== nodeEpoch) return { refused: false, unreachable: false }
     const { clock, timers } = this.#runtime
-    const channels = await this.loadChannels()
     const startedMs = clock.monotonic()
-    const result = await (pingTimeoutMs === undefined ? this.#probe(node) : channels.ping(node, timers, pingTimeoutMs))
+    const result = await (pingTimeoutMs === undefined ? this.#probe(node) : this.channels.ping(node, timers, pingTimeoutMs))
     // If the timeout fired late, this node was paused itself and may have left the response unread.
     const wasPaused = pingTimeoutMs !== undefined && clock.monotonic() - startedMs > 1.5 * pingTimeoutMs
     return { refused: result === 'refused', unreachable: result !== 'served' && !wasPaused, reached: result === 'served' }
@@ -383,14 +378,14 @@ export class NodeLifecycle {
     await this.#registration?.close()
     await this.#observer?.close()
     await this.#controllerNode?.controller.close()
-    await this.#channels.close()
+    this.channels.close()
   }
 
   /**
    * Tries the `join` addresses until one returns the cluster's voters. Throws `SHUTTING_DOWN` if the node must stop, and rethrows errors
    * that need operator action.
    */
-  async #fetchVoters(channels: PeerChannels): Promise<readonly VoterDescription[]> {
+  async #fetchVoters(): Promise<readonly VoterDescription[]> {
     const { join, nodeId } = this.#config
     const { timers, log } = this.#runtime
     const options = { timeoutMs: CONTACT_TIMEOUT_MS, signal: this.#stopSignal }
@@ -398,7 +393,7 @@ export class NodeLifecycle {
     for (let attempt = 0; !this.#stopSignal.aborted; attempt++) {
       const address = join[attempt % join.length] as PeerAddress
       try {
-        const { response } = await channels.call(address, ControllerService.fetchMetadata, request, options)
+        const { response } = await this.channels.call(address, ControllerService.fetchMetadata, request, options)
         assertReachable(response.voters)
         return response.voters
       } catch (error) {
@@ -520,7 +515,7 @@ export class NodeLifecycle {
   }
 
   async #probe(address: PeerAddress): Promise<ProbeResult> {
-    return (await this.loadChannels()).probe(address, this.#runtime.timers, PROBE_TIMEOUT_MS)
+    return this.channels.probe(address, this.#runtime.timers, PROBE_TIMEOUT_MS)
   }
 
   #addressOf(nodeId: number): PeerAddress | undefined {
@@ -551,10 +546,6 @@ export class NodeLifecycle {
     const { advertise } = this.#config
     const addresses = advertise.length > 0 ? advertise : listening
     return addresses.slice(1).map(({ host, port }) => (isWildcard(host) ? '' : formatAddress(host, port)))
-  }
-
-  loadChannels(): Promise<PeerChannels> {
-    return this.#channels.load()
   }
 }
 

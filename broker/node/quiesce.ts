@@ -14,7 +14,7 @@ export async function quiesce(broker: Broker, step: QuiesceStep, graceMs: number
   switch (step) {
     case 'finish-deliveries':
       // Routes and webhooks need the other nodes to serve their last requests.
-      await Promise.all([broker.lazyRoutes.present?.finish(graceMs), broker.lazyWebhooks.present?.finish(graceMs)])
+      await Promise.all([broker.routes.finish(graceMs), broker.webhooks.finish(graceMs)])
       return
     case 'stop-serving':
       broker.stopServing()
@@ -24,9 +24,9 @@ export async function quiesce(broker: Broker, step: QuiesceStep, graceMs: number
           await new Promise((resolve) => partition.when('committed', partition.log.logEndOffset, Number.POSITIVE_INFINITY, resolve))
       return
     case 'take-point': {
-      const archive = broker.lazyArchive.present
+      const { archive } = broker
       // After a failure, each node tries again when it stops, and logs the error.
-      await archive?.points.request(false, graceMs, archive.stores.signal).catch(() => {})
+      await archive.points.request(false, graceMs, archive.stores.signal).catch(() => {})
     }
   }
 }

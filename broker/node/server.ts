@@ -7,6 +7,7 @@
  * Shutdown: transfer leadership, reject new requests, finish in-flight calls, close the logs, and finally write the clean-shutdown marker.
  */
 
+import { openControllerStore } from '../../controller/quorum/level-raft-store.ts'
 import { MemoryRaftStore } from '../../controller/quorum/memory-raft-store.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { allBrokers, isAvailable } from '../../controller/metadata/lookup.ts'
@@ -15,12 +16,13 @@ import type { LogReport, SpaceReport } from '../../controller/requests/requests.
 import { DataDir } from '../../log/directory/data-dir.ts'
 import { formatAddress } from '../../protocol/naming/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Dial } from '../../protocol/grpc/grpc-dial.ts'
+import { type Dial, dialGrpc } from '../../protocol/grpc/grpc-dial.ts'
 import { sleep } from '../../protocol/retry.ts'
 import { VERSION } from '../../protocol/version.ts'
 import { type Log, type Runtime, systemCodeOf } from '../../runtime/runtime.ts'
-import type { Guard } from '../access/guard.ts'
-import type { NodeSecret } from '../access/node-secret.ts'
+import { Guard } from '../access/guard.ts'
+import { NodeSecret } from '../access/node-secret.ts'
+import { METHODS } from '../api/methods.ts'
 import type { OpenStore } from '../archive/store/object-store.ts'
 import { Broker } from '../broker.ts'
 import type { ConfigSourceEntry } from '../config/config.ts'
@@ -30,8 +32,8 @@ import { FailingTasks } from '../limits/failing-tasks.ts'
 import { quietLog } from '../limits/quiet-log.ts'
 import { ClusterTime } from '../membership/cluster-time.ts'
 import { ProducerIds } from '../membership/producer-ids.ts'
-import type { LagHistory } from '../monitoring/lag-history.ts'
-import type { NodeAudit } from '../monitoring/node-audit.ts'
+import { LagHistory } from '../monitoring/lag-history.ts'
+import { type NodeAudit, openAudit } from '../monitoring/node-audit.ts'
 import type { NodeStatus, PortStats } from '../monitoring/node-status.ts'
 import { Traffic } from '../monitoring/traffic.ts'
 import { CompactionLoop } from '../partitions/compaction-loop.ts'
@@ -43,11 +45,12 @@ import { NodeReplication } from '../partitions/replication/node-replication.ts'
 import { RetentionLoop } from '../partitions/retention-loop.ts'
 import { ScrubLoop } from '../partitions/scrub-loop.ts'
 import { failoverMsOf } from '../records/router.ts'
-import { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
+import { NodeCallStreams } from '../transport/grpc/node-call-streams.ts'
 import { remoteNode } from '../transport/grpc/remote-node.ts'
+import { kafkaSource } from '../transport/kafka/source/kafka-source.ts'
 import type { ConsoleFiles, Listening, NodeNetwork, ServedNode } from '../transport/node-network.ts'
 import { tcpNetwork } from '../transport/tcp-network.ts'
-import type { NodeTls } from '../transport/tls/node-tls.ts'
+import { NodeTls } from '../transport/tls/node-tls.ts'
 import { NodeLifecycle } from './node-lifecycle.ts'
 import { type QuiesceStep, quiesce } from './quiesce.ts'
 import { withShutdownBudget } from './shutdown-budget.ts'
@@ -161,13 +164,10 @@ class Node implements RunningNode {
   #audit: NodeAudit | undefined
   /** Background tasks such as retention, compaction and scrubbing. */
   #backgroundTasks: readonly { close(): Promise<void> }[] = []
-  readonly #callStreams = new LazyCoordinator(async () => {
-    const { NodeCallStreams } = await import('../transport/grpc/node-call-streams.ts')
-    return new NodeCallStreams(this.#runtime, () => ({ proof: this.#secret?.proof, tls: this.#tls?.client }))
-  })
+  readonly #callStreams: NodeCallStreams
   #replication: NodeReplication | undefined
   #traffic: Traffic | undefined
-  /** The lag history for the console. It is created when the first group or queue is used. */
+  /** The lag history for the console. */
   #lags: LagHistory | undefined
   #unsubscribe: (() => void) | undefined
   #closing: Promise<void> | undefined
@@ -180,6 +180,7 @@ class Node implements RunningNode {
     this.#options = options
     this.#network = options.network ?? tcpNetwork
     this.#time = new ClusterTime(runtime)
+    this.#callStreams = new NodeCallStreams(runtime, () => ({ proof: this.#secret?.proof, tls: this.#tls?.client }))
   }
 
   get nodeId(): number {
@@ -218,7 +219,7 @@ class Node implements RunningNode {
     await this.#readSecret()
     const dataDir = await this.#openDataDir()
     const cluster = new NodeLifecycle(this.#config, this.#runtime, await dataDir.owner.claim(this.#config.nodeId), {
-      dial: await this.#dial(),
+      dial: this.#dial(),
       snapshotEvery: this.#options.snapshotEvery,
       signal: this.#options.signal,
       wasCleanShutdown: dataDir.owner.wasCleanShutdown,
@@ -241,11 +242,11 @@ class Node implements RunningNode {
     dataDir.owner.nodeEpoch = cluster.nodeEpoch
     this.#options.onRegistered?.()
     const broker = this.#createBroker(dataDir, cluster)
-    this.#unsubscribe = cluster.view.subscribe((_image, delta) => broker.partitions.apply(delta))
     await broker.partitions.openAll(cluster.view.image)
     await reportStrays(dataDir, cluster.view.image, this.#runtime.log)
     if (!dataDir.owner.wasCleanShutdown) reportUnclean(broker.partitions, this.#runtime.log)
     this.#backgroundTasks = [...this.#startBackgroundTasks(broker), broker.partitions.keepOpening(cluster.view, dataDir.health)]
+    if (this.#openConsole !== undefined) this.#lags = new LagHistory(broker)
     broker.serve()
     await cluster.enter()
     this.#audit?.audit.open()
@@ -278,22 +279,19 @@ class Node implements RunningNode {
   async #openTls(): Promise<void> {
     const { tls } = this.#config
     if (tls === undefined) return
-    const { NodeTls } = await import('../transport/tls/node-tls.ts')
     this.#tls = await NodeTls.open(tls, this.#runtime)
   }
 
   async #readSecret(): Promise<void> {
     const { auth } = this.#config
     if (auth.clusterSecretFile === '') return
-    const { NodeSecret } = await import('../access/node-secret.ts')
     this.#secret = await NodeSecret.read(auth, this.#runtime.files)
   }
 
   /** The connector for other nodes, with TLS and the cluster secret if configured. Undefined selects the default gRPC transport. */
-  async #dial(): Promise<Dial | undefined> {
+  #dial(): Dial | undefined {
     const dial = this.#tls?.dial ?? this.#network.dial
     if (this.#secret === undefined) return dial
-    const { dialGrpc } = await import('../../protocol/grpc/grpc-dial.ts')
     const log = quietLog(this.#runtime.log, this.#runtime.clock)
     const hint =
       "this node's auth.cluster_secret_file must match that node's auth.cluster_secret_file or auth.secondary_cluster_secret_file"
@@ -304,10 +302,8 @@ class Node implements RunningNode {
     const config = this.#config
     const { auth: settings, audit } = config
     if (settings.mode === 'off' && audit !== 'on') return
-    const { openAudit } = await import('../monitoring/node-audit.ts')
     this.#audit = openAudit(this.#runtime, this.#time, this.#failingTasks, { config, view, controller, broker: () => this.#broker })
     if (settings.mode === 'off') return
-    const { Guard } = await import('../access/guard.ts')
     this.#guard = await Guard.open({
       settings,
       runtime: this.#runtime,
@@ -336,7 +332,6 @@ class Node implements RunningNode {
 
   async #quorumStore(): Promise<RaftStore> {
     if (this.#options.quorumStore !== undefined) return this.#options.quorumStore
-    const { openControllerStore } = await import('../../controller/quorum/level-raft-store.ts')
     return openControllerStore(this.#config.dataDir, this.#runtime.files, (error) => this.#waitForDiskSpace(error))
   }
 
@@ -396,7 +391,7 @@ class Node implements RunningNode {
 
   #createBroker(dataDir: DataDir, cluster: NodeLifecycle): Broker {
     const config = this.#config
-    const broker: Broker = new Broker({
+    const broker = new Broker({
       runtime: this.#runtime,
       time: this.#time,
       config,
@@ -418,43 +413,17 @@ class Node implements RunningNode {
       hasMetadataLease: () => cluster.hasTrackedLease,
       createPartitions: (waiting, archive) => this.#createPartitions(dataDir, cluster, waiting, archive),
       openStore: this.#options.openStore,
-      openSource: this.#options.openSource ?? openKafkaSource,
+      openSource: this.#options.openSource ?? (async (options) => kafkaSource(options)),
       connect: (hop) =>
         remoteNode(
           hop,
           cluster.registeredAddress(hop.nodeId),
-          () => cluster.loadChannels(),
+          cluster.channels,
           this.#network.dial === undefined ? this.#callStreams : undefined,
         ),
-      createGroups: async (partitions) => {
-        await this.#startLagHistory()
-        const { createCoordinator } = await import('../groups/coordinator.ts')
-        const parts = {
-          config,
-          runtime: this.#runtime,
-          time: this.#time,
-          cluster,
-          partitions,
-          acls: this.#guard?.control,
-          failingTasks: this.#failingTasks,
-          stateMemory: broker.stateMemory,
-        }
-        return createCoordinator({ ...parts, inquire: async (inquiry) => (await broker.lazyTransactions.load()).inquire(inquiry) })
-      },
-      createQueues: async (broker) => {
-        await this.#startLagHistory()
-        const { Queues } = await import('../queues/queues.ts')
-        return new Queues(broker, { isUpToDate: () => cluster.isUpToDate, graceMs: () => cluster.staleLeaderMaxMs })
-      },
-      createRegistry: async (broker) => new (await import('../schemas/registry.ts')).Registry(broker, () => cluster.isUpToDate),
-      createSchedules: async (broker) => {
-        const { Schedules } = await import('../schedules/schedules.ts')
-        return new Schedules(broker, this.#options.testClock)
-      },
-      createTransactions: async (broker) => {
-        const { Transactions } = await import('../transactions/transactions.ts')
-        return new Transactions(broker, { isUpToDate: () => cluster.isUpToDate, graceMs: () => cluster.staleLeaderMaxMs })
-      },
+      methods: METHODS,
+      lease: { isUpToDate: () => cluster.isUpToDate, graceMs: () => cluster.staleLeaderMaxMs },
+      testClock: this.#options.testClock,
     })
     this.#broker = broker
     this.#options.testClock?.attach(broker)
@@ -507,7 +476,7 @@ class Node implements RunningNode {
       controller: cluster.controller,
       channel: new NetworkReplicaChannel({
         addressOf: (id) => cluster.registeredAddress(id),
-        channels: () => cluster.loadChannels(),
+        channels: cluster.channels,
         credentials: this.#network.dial === undefined ? () => ({ proof: this.#secret?.proof, tls: this.#tls?.client }) : undefined,
       }),
       replicaLagMaxMs,
@@ -519,6 +488,7 @@ class Node implements RunningNode {
     this.#replication = host
     const partitionBudgetBytes = limits.produceInflightBytesPerPartitionMax
     const partitions = new PartitionRegistry({ dataDir, runtime: this.#runtime, partitionBudgetBytes, host, archive })
+    this.#unsubscribe = cluster.view.subscribe((_image, delta) => partitions.apply(delta))
     return partitions
   }
 
@@ -533,12 +503,6 @@ class Node implements RunningNode {
     return [...loops, this.#traffic]
   }
 
-  async #startLagHistory(): Promise<void> {
-    if (this.#openConsole === undefined) return
-    const { LagHistory } = await import('../monitoring/lag-history.ts')
-    if (this.#broker !== undefined && this.#closing === undefined) this.#lags ??= new LagHistory(this.#broker)
-  }
-
   #hasOtherBroker(): boolean {
     const image = this.#cluster?.view.image
     return image !== undefined && allBrokers(image).some((node) => node.nodeId !== this.nodeId && isAvailable(node))
@@ -547,26 +511,26 @@ class Node implements RunningNode {
   /** The steps of a shutdown that wait for clients, other nodes or the archive. `fit` shortens each wait to fit `shutdown_timeout`. */
   async #finishWork(fit: (graceMs: number) => number): Promise<void> {
     const { shutdownTimeoutMs } = this.#config
-    await this.#broker?.lazyRoutes.present?.finish(fit(ROUTE_GRACE_MS))
+    await this.#broker?.routes.finish(fit(ROUTE_GRACE_MS))
     // A restore point needs a leader for every partition. The last broker takes it when its clients can no longer write.
     const archiveGraceMs = shutdownTimeoutMs * ARCHIVE_FRACTION
     const isLast = !this.#hasOtherBroker()
-    if (!isLast) await this.#broker?.lazyArchive.present?.points.finish(fit(archiveGraceMs), isLast)
+    if (!isLast) await this.#broker?.archive.points.finish(fit(archiveGraceMs), isLast)
     await this.#cluster?.leave(fit(shutdownTimeoutMs * HANDOVER_FRACTION))
-    await this.#broker?.lazyWebhooks.present?.finish(fit(PUSH_GRACE_MS))
+    await this.#broker?.webhooks.finish(fit(PUSH_GRACE_MS))
     this.#listening?.stop()
     this.#lags?.close()
     this.#broker?.stopServing()
     await this.#listening?.drain(fit(CALL_GRACE_MS))
     await this.#audit?.audit.close(fit(AUDIT_GRACE_MS))
-    if (isLast) await this.#broker?.lazyArchive.present?.points.finish(fit(archiveGraceMs), isLast)
+    if (isLast) await this.#broker?.archive.points.finish(fit(archiveGraceMs), isLast)
   }
 
   async #stop(): Promise<void> {
     await withShutdownBudget(this.#runtime, this.#config.shutdownTimeoutMs, (fit) => this.#finishWork(fit))
-    this.#broker?.lazyArchive.close(new TidemarkError('SHUTTING_DOWN', undefined, { retryAfterMs: 500 }))
+    this.#broker?.archive.close(new TidemarkError('SHUTTING_DOWN', undefined, { retryAfterMs: 500 }))
     for (const loop of this.#backgroundTasks) await loop.close()
-    await this.#broker?.lazyArchive.present?.finished()
+    await this.#broker?.archive.finished()
     this.#unsubscribe?.()
     await this.#replication?.close()
     this.#broker?.partitions.retireAll(new TidemarkError('SHUTTING_DOWN'))
@@ -599,5 +563,3 @@ function reportUnclean(partitions: PartitionRegistry, log: Log): void {
   const unsynced = partitions.all().filter(({ config }) => config.durability !== 'fsync')
   if (unsynced.length > 0) log.warn('partitions.unsure', { partitionCount: unsynced.length, example: unsynced[0]?.name })
 }
-
-const openKafkaSource: OpenSource = async (options) => (await import('../transport/kafka/source/kafka-source.ts')).kafkaSource(options)

@@ -10,7 +10,6 @@ import { QUEUE_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
 import { consumerCountOf } from './exchange-workers.ts'
-import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
 import { Deadlines } from '../limits/deadlines.ts'
 import type { FailingTasks } from '../limits/failing-tasks.ts'
@@ -56,10 +55,10 @@ export type QueuesDeps = {
   readonly router: Router<RemoteQueues>
   readonly failingTasks: FailingTasks
   readonly stateMemory: StateMemory
-  readonly lazyTransactions: Pick<LazyCoordinator<Transactions>, 'load'>
-  /** Implemented in `dead-letters/`, which is loaded on first use. */
+  readonly transactions: Pick<Transactions, 'inquire'>
+  /** Implemented in `dead-letters/`. */
   retryLetters: RemoteJobRetries['retryLetters']
-  readonly lazyMoveTasks: { load(): Promise<{ tick(state: QueueState): Promise<void> }> }
+  readonly moveTasks: { tick(state: QueueState): Promise<void> }
 } & JobRetriesDeps &
   ResolverDeps &
   DecodingFilterDeps &
@@ -114,15 +113,11 @@ export class Queues {
       failingTasks: broker.failingTasks,
       stateMemory: broker.stateMemory,
       retentionCheckMs: config.retentionCheckMs,
-      inquire: async (inquiry) => (await broker.lazyTransactions.load()).inquire(inquiry),
+      inquire: (inquiry) => broker.transactions.inquire(inquiry),
       requestPermits: (queueId, pool, request) => requestPermits(this.#sharedDeps, queueId, pool, request),
       wakeLeader,
       requestReport: (queueId) => void this.#wakeLeader(queueId, true),
-      serveMoveTask: (state) =>
-        void broker.lazyMoveTasks.load().then(
-          (tasks) => tasks.tick(state),
-          (error: unknown) => runtime.log.debug('move-tasks.not-loaded', { error }),
-        ),
+      serveMoveTask: (state) => void broker.moveTasks.tick(state),
       serveOptions: (queue) => {
         const { blocked, claimCount, cancelled, causes } = queue.state.options
         if (blocked.size > 0) dependents.tick(queue)

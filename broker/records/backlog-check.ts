@@ -1,6 +1,6 @@
 /**
  * Refuses a produced batch if its topic has too many unprocessed records: for `backlog.max.records`, or for the disk (`../retention/`).
- * `../backlogs/` measures the backlogs, and is loaded only if a topic has a limit.
+ * `../backlogs/` measures the backlogs.
  */
 import { producerOf } from '../../log/append-checks.ts'
 import { BATCH_HEADER_BYTES, isTransactionalBatch } from '../../protocol/records/batch-header.ts'
@@ -17,13 +17,13 @@ export interface BacklogGate {
 }
 
 export interface BacklogCheckDeps {
-  readonly lazyBacklogs: { readonly present: BacklogGate | undefined }
+  readonly backlogs: BacklogGate
   readonly retention: { refusesWrites(topic: string): boolean; writeRefusal(topic: string): TidemarkError }
 }
 
 /** Returns the error with which the leader must refuse the batch, if any. The append must follow synchronously. */
 export function backlogRefusal(
-  { lazyBacklogs, retention }: BacklogCheckDeps,
+  { backlogs, retention }: BacklogCheckDeps,
   partition: Partition,
   batch: Buffer,
   access: Access,
@@ -35,9 +35,7 @@ export function backlogRefusal(
   const limit = partition.config.backlogMaxRecords
   if (limit === Number.POSITIVE_INFINITY) return undefined
   if (partition.log.logEndOffset - partition.records.logStartOffset < limit || isExempt(partition, batch)) return undefined
-  const gate = lazyBacklogs.present
-  if (gate === undefined) return backlogUnknown(partition.name)
-  return gate.refusal(partition, isTransactionalBatch(batch) ? 'transaction' : access === NODE_ACCESS ? 'node' : 'producer')
+  return backlogs.refusal(partition, isTransactionalBatch(batch) ? 'transaction' : access === NODE_ACCESS ? 'node' : 'producer')
 }
 
 export function backlogUnknown(name: string): TidemarkError {

@@ -24,7 +24,7 @@ const REMEDIES: Partial<Record<ErrorCode, string>> = {
   LIMIT_EXCEEDED: BYPASS,
 }
 
-export type DecodingFilterDeps = Pick<NodeServices, 'view'> & { readonly lazyDecoder: { load(): Promise<FrameDecoder> } }
+export type DecodingFilterDeps = Pick<NodeServices, 'view'> & { readonly decoder: FrameDecoder }
 
 export interface DecodingFilterOptions {
   /** The permissions with which schemas are read. */
@@ -88,7 +88,7 @@ export class DecodingFilter {
     const framed = records.filter((_, at) => all[at] !== undefined)
     const frames = all.filter((frame) => frame !== undefined)
     let at = 0
-    for await (const decoded of (await this.#node.lazyDecoder.load()).decode(frames, { access, waitMs })) {
+    for await (const decoded of this.#node.decoder.decode(frames, { access, waitMs })) {
       if ('error' in decoded && decoded.error.code !== 'SERIALIZATION_FAILED') return decoded.error
       const record = framed[at++] as Content
       const verdict = this.#filter.evaluate(record, 'json' in decoded ? decoded.json : undefined)

@@ -13,7 +13,10 @@ const OUTCOME_WRITER = 'job-outcomes'
 export function nodeContext(
   broker: Pick<PartitionServices, 'connectionBudget'>,
   purpose: string,
-  { access = NODE_ACCESS, signal = new AbortController().signal }: { readonly access?: Access; readonly signal?: AbortSignal } = {},
+  {
+    access = NODE_ACCESS,
+    signal = new AbortController().signal,
+  }: { readonly access?: Access; readonly signal?: AbortSignal | undefined } = {},
 ): RequestContext {
   return {
     peer: purpose,

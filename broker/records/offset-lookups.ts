@@ -8,12 +8,11 @@ import { codecOf, readAttributes, readLastOffset } from '../../protocol/records/
 import { scanBatch } from '../../protocol/records/record-scanner.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import { BoundedCache } from '../../runtime/bounded-cache.ts'
-import { Lazy } from '../../runtime/lazy.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
 import { readPartition } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'
-import type { TransactionalLookups } from './transactional-lookups.ts'
+import { TransactionalLookups } from './transactional-lookups.ts'
 
 const CONCURRENT_MAX = 4
 const RESULTS_MAX = 10_000
@@ -22,10 +21,7 @@ type Lookup = Promise<TimedOffset | undefined>
 
 export class OffsetLookups {
   /** The lookups for partitions that have had transactions. */
-  readonly transactional: Lazy<TransactionalLookups> = new Lazy(async () => {
-    const { TransactionalLookups } = await import('./transactional-lookups.ts')
-    return new TransactionalLookups(this.#memory, (lookUp) => this.runLimited(lookUp))
-  })
+  readonly transactional: TransactionalLookups
   readonly #memory: ReadMemory
   readonly #semaphore = new Semaphore(CONCURRENT_MAX)
   /**
@@ -36,6 +32,7 @@ export class OffsetLookups {
 
   constructor(memory: ReadMemory) {
     this.#memory = memory
+    this.transactional = new TransactionalLookups(memory, (lookUp) => this.runLimited(lookUp))
   }
 
   /** Runs a lookup that reads batches, within the concurrency limit. */

@@ -6,14 +6,14 @@ import { sealed } from '../partitions/partition-errors.ts'
 
 export interface QueueDeletionDeps {
   readonly view: MetadataView
-  readonly lazyExchanges: { readonly present: { keepQueue(queue: StoredQueue): void } | undefined }
+  readonly exchanges: { keepQueue(queue: StoredQueue): void }
 }
 
 /** Throws a retriable error while such a deletion is announced, and starts to cancel it. The append must follow synchronously. */
-export function checkQueueDeletion({ view, lazyExchanges }: QueueDeletionDeps, partition: Partition): void {
+export function checkQueueDeletion({ view, exchanges }: QueueDeletionDeps, partition: Partition): void {
   const { queues } = view.image.topology
   const queue = queues.size === 0 ? undefined : queues.get(partition.topic)
   if (queue?.deletionCondition !== 'empty' || queue.id !== partition.topicId) return
-  lazyExchanges.present?.keepQueue(queue)
+  exchanges.keepQueue(queue)
   throw sealed(partition.name)
 }

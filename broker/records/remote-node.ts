@@ -1,10 +1,10 @@
 /**
- * The record operations of another node, for one attempt of a routed call. Each feature declares its own remote operations in the same way,
- * and `transport/grpc/remote-node.ts` implements them all.
+ * Another node, for one attempt of a routed call. `transport/grpc/remote-node.ts` implements it.
  *
  * A method rejects with the remote node's error, or with `UNAVAILABLE` or `REQUEST_TIMED_OUT` if that node does not respond. An error has an
  * `outcome` only if the outcome is known.
  */
+import type { MethodName, RequestOf, ResponseOf, Sent } from './method.ts'
 import type { FetchRequest, FetchResult } from './operations/fetch.ts'
 import type { ListOffsetsPartition, ListOffsetsResult } from './operations/logs.ts'
 import type { ProduceRequest } from './operations/produce.ts'
@@ -20,6 +20,7 @@ export interface Hop {
 }
 
 export interface RemoteNode {
+  call<Name extends MethodName>(name: Name, request: Sent<RequestOf<Name>>): Promise<ResponseOf<Name>>
   /**
    * Appends a batch on the remote node. The request must have exactly one partition. Resolves to the base offset, or rejects with the
    * partition's error.

@@ -24,12 +24,16 @@ import { type Access, authorize, NODE_ACCESS, type Permission } from '../access/
 import { encodeCaller } from '../access/forwarded-caller.ts'
 import type { MetadataCatchUp } from '../membership/metadata-catch-up.ts'
 import { currentTopic } from './current-topic.ts'
+import type { CallKind, MethodName, RequestOf, ResponseOf, Sent } from './method.ts'
 import type { Hop, RemoteNode } from './remote-node.ts'
 
 /** Time for an election and for the new leader to load its state, once the old leader's session has expired. */
 const ELECTION_MS = 4000
 
 const RETRY_AFTER_MS = 50
+
+/** The default timeout of a forwarded attempt. A coordinator responds once its change is committed or has failed. */
+const CALL_TIMEOUT_MS = 15_000
 
 /** How long a former leader has to complete a forwarded call. The outcome of the call is then known. */
 const HANDOVER_MS = 200
@@ -42,7 +46,7 @@ export interface Caller {
   readonly access: Access
   readonly clientId?: string | undefined
   /** Stops retries and cancels a read. An in-flight write runs to completion, so that its outcome is known. */
-  readonly signal?: AbortSignal
+  readonly signal?: AbortSignal | undefined
   readonly isForwarded?: boolean
 }
 
@@ -55,11 +59,7 @@ export interface Target extends TopicPartition {
 }
 
 export interface RoutedCall<Result, Remote = unknown> {
-  /**
-   * Determines whether the call is retried when it may already have taken effect. A `read` and an `idempotent` change are retried, and a
-   * `write` is not.
-   */
-  readonly kind: 'read' | 'idempotent' | 'write'
+  readonly kind: CallKind
   readonly permissions?: readonly Permission[]
   /** Timeout of one forwarded attempt. */
   readonly timeoutMs: number
@@ -74,6 +74,11 @@ export interface RetriedCall<Result, Remote = unknown> extends RoutedCall<Result
   readonly retryMs?: number
   /** Called when an attempt has failed but may have taken effect. */
   onIndeterminate?(): void
+}
+
+export interface CallOptions<Name extends MethodName> extends Partial<Omit<RetriedCall<unknown>, 'local' | 'remote'>> {
+  /** Replaces the method's operation on this node. An operation that routes its own method needs this, or it would call itself. */
+  local?(): Sent<ResponseOf<Name>> | Promise<Sent<ResponseOf<Name>>>
 }
 
 interface ForwardedCall {
@@ -91,6 +96,9 @@ export interface RouterParts<Remote> {
   readonly view: MetadataView
   readonly catchUp: Pick<MetadataCatchUp, 'ensurePartitions'>
   readonly connect: (hop: Hop) => RemoteNode & Remote
+  readonly methods: Readonly<Record<MethodName, { readonly kind?: CallKind }>>
+  /** Runs a method on this node as if another node had forwarded it. */
+  readonly runLocally: (name: MethodName, caller: Caller, request: unknown) => Promise<unknown>
 }
 
 /**
@@ -112,7 +120,29 @@ export class Router<Remote = unknown> {
     })
   }
 
-  /** Runs `call` on the leader of a partition. */
+  /** Calls a method on the leader of a partition. */
+  callLeader<Name extends MethodName>(
+    caller: Caller,
+    target: Target,
+    name: Name,
+    request: Sent<RequestOf<Name>>,
+    options: CallOptions<Name> = {},
+  ): Promise<Sent<ResponseOf<Name>>> {
+    return this.toLeader(caller, target, this.#callOf(caller, name, request, options))
+  }
+
+  /** Calls a method once on the given node. */
+  callNode<Name extends MethodName>(
+    caller: Caller,
+    nodeId: number,
+    name: Name,
+    request: Sent<RequestOf<Name>>,
+    options: CallOptions<Name> = {},
+  ): Promise<Sent<ResponseOf<Name>>> {
+    return this.toNode(caller, nodeId, this.#callOf(caller, name, request, options))
+  }
+
+  /** Like `callLeader`, for the calls on the path of every record or job, which are converted to messages only if they are forwarded. */
   async toLeader<Result>(caller: Caller, target: Target, call: RetriedCall<Result, Remote>): Promise<Result> {
     let mayHaveApplied = false
     const attempt = async (): Promise<Result> => {
@@ -212,6 +242,20 @@ export class Router<Remote = unknown> {
   /** Called at shutdown to prevent further retries. */
   stopRetrying(): void {
     this.#isStopping = true
+  }
+
+  #callOf<Name extends MethodName>(
+    caller: Caller,
+    name: Name,
+    request: Sent<RequestOf<Name>>,
+    options: CallOptions<Name>,
+  ): RetriedCall<Sent<ResponseOf<Name>>> {
+    const { methods, runLocally } = this.#parts
+    const kind = options.kind ?? methods[name].kind ?? 'write'
+    const local = (): Promise<unknown> =>
+      runLocally(name, { access: caller.access, clientId: caller.clientId, signal: kind === 'read' ? caller.signal : undefined }, request)
+    const remote = (node: RemoteNode): Promise<unknown> => node.call(name, request)
+    return { timeoutMs: CALL_TIMEOUT_MS, local, remote, ...options, kind } as RetriedCall<Sent<ResponseOf<Name>>>
   }
 
   /** The node id of the partition's leader, -1 if it has none, or undefined if the partition does not exist. */

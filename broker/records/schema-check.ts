@@ -31,7 +31,7 @@ export interface SchemaValidator {
 }
 
 export interface SchemaCheckDeps extends Pick<PartitionServices, 'runtime' | 'view'> {
-  readonly lazyValidator: { readonly present: SchemaValidator | undefined; load(): Promise<SchemaValidator> }
+  readonly validator: SchemaValidator
 }
 
 export function requiresSchema(topic: TopicMetadata | undefined): boolean {
@@ -45,8 +45,7 @@ export async function findInvalid(
   records: readonly RecordFields[],
 ): Promise<readonly InvalidRecord[]> {
   if (!requiresSchema(topic)) return []
-  const validator = broker.lazyValidator.present ?? (await broker.lazyValidator.load())
-  const validation = validator.begin(topic, broker.runtime.clock.monotonic() + SCHEMA_WAIT_MS)
+  const validation = broker.validator.begin(topic, broker.runtime.clock.monotonic() + SCHEMA_WAIT_MS)
   for (;;) {
     const verdict = validation.ofRecords(records)
     if (!(verdict instanceof Promise)) return verdict
@@ -83,7 +82,6 @@ export class BatchCheck {
   readonly #deadlineMs: number
   #validation: Validation | undefined
   #lookup: Promise<unknown> | undefined
-  #loadError: TidemarkError | undefined
 
   constructor(broker: SchemaCheckDeps, topic: string, waitMs = SCHEMA_WAIT_MS) {
     this.#broker = broker
@@ -103,13 +101,11 @@ export class BatchCheck {
 
   /** Throws unless the batch may be appended now. */
   inspect(batch: Buffer, records: Buffer): void {
-    const { view, lazyValidator } = this.#broker
+    const { view, validator } = this.#broker
     const topic = view.image.topics.get(this.#topic)
     if (topic === undefined || !requiresSchema(topic)) return
-    if (this.#loadError !== undefined) throw this.#loadError
-    this.#validation ??= lazyValidator.present?.begin(topic, this.#deadlineMs)
-    const verdict =
-      this.#validation?.ofEncoded(records) ?? lazyValidator.load().catch((error: unknown) => (this.#loadError = TidemarkError.from(error)))
+    this.#validation ??= validator.begin(topic, this.#deadlineMs)
+    const verdict = this.#validation.ofEncoded(records)
     if (verdict instanceof Promise) {
       this.#lookup = verdict
       throw lookupPendingError(topic.name)

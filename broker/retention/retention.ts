@@ -7,29 +7,24 @@
  */
 import type { StoredRoute } from '../../controller/metadata/routes.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { QUEUE_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { countOffsets } from '../../protocol/records/offset-gaps.ts'
-import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import type { CommittedOffset } from '../groups/operations/groups.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { RetentionHook } from '../partitions/retention-loop.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { unheldOffset } from '../partitions/unheld-offset.ts'
-import type { QueuesAt, RetentionGuard } from '../queues/leader/retention-guard.ts'
 import type { Queues } from '../queues/queues.ts'
+import { loadOffsets } from '../routes/position-store.ts'
 import { positionOf } from '../routes/position.ts'
 import type { RouteServices } from '../routes/services.ts'
 import { deadLetterTargets, type Holder, hasDeadLetters, queueHolders } from './holders.ts'
 
-export type RetentionDeps = PartitionServices &
-  RouteServices & { readonly lazyQueues: LazyCoordinator<Queues>; readonly lazyGroups: { load(): Promise<unknown> } }
+export type RetentionDeps = PartitionServices & RouteServices & { readonly queues: Queues }
 
 /** Disk space is low if less than this fraction of it is free, not counting `limits.disk_min_free`. */
 const LOW_SPACE_SHARE = 0.1
 
 const RETRY_AFTER_MS = 1000
-
-const NO_QUEUES: QueuesAt = () => []
 
 /** A partition that keeps expired records. */
 export interface Hold {
@@ -77,20 +72,19 @@ export class Retention implements RetentionHook {
   }
 
   beginPass(): void {
-    const { partitions, view, lazyQueues } = this.#broker
+    const { partitions, view, queues } = this.#broker
     this.#checkedBelow = new Map(partitions.open().map((partition) => [partition, partition.highWatermark]))
     this.#routeOffsets.clear()
     this.#targets = deadLetterTargets(view.image)
-    lazyQueues.present?.retentionGuard.beginPass()
+    queues.retentionGuard.beginPass()
   }
 
   async applyRetention(partition: Partition): Promise<number> {
     const { log } = partition
     const limit = await this.#review(partition)
-    const guard = await this.#guard()
     // A follower takes its log start offset from the leader.
     if (!partition.isLeader || partition.log !== log) return 0
-    return guard?.applyRetention(partition, limit) ?? partition.records.applyRetention(partition.highWatermark, limit)
+    return this.#broker.queues.retentionGuard.applyRetention(partition, limit)
   }
 
   /** Refuses writes to each topic whose expired records take more space than is left. Smaller ones are not the cause of the shortage. */
@@ -147,8 +141,7 @@ export class Retention implements RetentionHook {
   }
 
   async #holdersOf(partition: Partition): Promise<Holder[]> {
-    const guard = await this.#guard()
-    const queuesAt = guard === undefined ? NO_QUEUES : await guard.queues()
+    const queuesAt = await this.#broker.queues.retentionGuard.queues()
     const { image } = this.#broker.view
     const topic = image.topics.get(partition.topic)
     if (queuesAt === undefined || topic?.topicId !== partition.topicId) return [{ kind: 'unknown', offset: 0 }]
@@ -169,18 +162,11 @@ export class Retention implements RetentionHook {
 
   async #loadRouteOffsets({ name }: StoredRoute, topicId: string): Promise<Map<number, CommittedOffset | undefined> | undefined> {
     try {
-      const [{ loadOffsets }] = await Promise.all([import('../routes/position-store.ts'), this.#broker.lazyGroups.load()])
       return await loadOffsets(this.#broker, name, topicId)
     } catch (error) {
       this.#broker.runtime.log.debug('retention.route-unknown', { route: name, error: TidemarkError.from(error).message })
       return undefined
     }
-  }
-
-  /** Undefined while the cluster has no queues. */
-  async #guard(): Promise<RetentionGuard | undefined> {
-    const { lazyQueues, view } = this.#broker
-    return (view.image.topics.has(QUEUE_STATE_TOPIC) ? await lazyQueues.load() : lazyQueues.present)?.retentionGuard
   }
 
   /** The space that is left before all writes stop. Undefined unless it is known to be low. */

@@ -2,11 +2,12 @@
 import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import { checkResourceName, nameInUse, type ResourceKind } from '../../controller/metadata/named-resources.ts'
 import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
-import type { ListQueuesDeps } from '../queues/list-queues.ts'
+import { listQueues, type ListQueuesDeps } from '../queues/list-queues.ts'
 import type { QueueSummary } from '../queues/coordinator/queue-summary.ts'
+import { clearPositions } from './position-store.ts'
 import type { RouteServices } from './services.ts'
 
-export type GroupNameDeps = RouteServices & ListQueuesDeps & Readonly<Record<'lazyGroups' | 'lazyQueues', { load(): Promise<unknown> }>>
+export type GroupNameDeps = RouteServices & ListQueuesDeps
 
 /** The queues that prevent a creation. A webhook continues a queue without workers, such as that of a deleted webhook. */
 const IS_IN_USE: Readonly<Record<ResourceKind, (queue: QueueSummary) => boolean>> = {
@@ -20,7 +21,6 @@ export async function checkGroupUnused(broker: GroupNameDeps, kind: ResourceKind
   const { image } = broker.view
   // A coordinator that is too old for routes cannot be asked.
   if (!image.topics.has(CONSUMER_OFFSETS_TOPIC) || !allNodesSupport(image, 'routes')) return
-  const [{ clearPositions }] = await Promise.all([import('./position-store.ts'), broker.lazyGroups.load()])
   if ((await clearPositions(broker, name)).isConsumerGroup) throw nameInUse(kind, name, 'consumer group')
 }
 
@@ -29,6 +29,5 @@ export async function precheckGroup(broker: GroupNameDeps, kind: ResourceKind, n
   const { image } = broker.view
   checkResourceName(image, kind, name)
   if (!image.topics.has(QUEUE_STATE_TOPIC)) return
-  const [{ listQueues }] = await Promise.all([import('../queues/list-queues.ts'), broker.lazyQueues.load()])
   if ((await listQueues(broker, { group: name }, broker.router.failoverMs)).some(IS_IN_USE[kind])) throw nameInUse(kind, name, 'queue')
 }

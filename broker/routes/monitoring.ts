@@ -1,13 +1,12 @@
 /** The metrics and health warnings of the routes that this node runs. The lag of a route is that of its group. */
 import type { Access } from '../access/access.ts'
-import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import type { NodeServices } from '../membership/services.ts'
 import { blockedValue, labelled, type Metrics, type Scrape, unlessEmpty } from '../telemetry/metrics.ts'
 import { blockedProblem, type HealthReason, type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
 import { mayDescribe } from './permissions.ts'
 import type { Routes, RouteStatus } from './routes.ts'
 
-export type RouteMonitoringDeps = Pick<NodeServices, 'runtime'> & { readonly lazyRoutes: LazyCoordinator<Routes> }
+export type RouteMonitoringDeps = Pick<NodeServices, 'runtime'> & { readonly routes: Routes }
 
 export const METRICS: Metrics<RouteMonitoringDeps> = [
   labelled(
@@ -37,8 +36,8 @@ export const METRICS: Metrics<RouteMonitoringDeps> = [
   ),
 ]
 
-function shownRoutes({ lazyRoutes }: RouteMonitoringDeps, { isShown }: Scrape) {
-  const shown = lazyRoutes.loaded.statuses.filter(({ route }) => isShown(route.source) && isShown(route.target))
+function shownRoutes({ routes }: RouteMonitoringDeps, { isShown }: Scrape) {
+  const shown = routes.statuses.filter(({ route }) => isShown(route.source) && isShown(route.target))
   return unlessEmpty(
     shown.map((status) => ({ route: status.route.name, source: status.route.source, target: status.route.target, status })),
   )
@@ -54,8 +53,8 @@ const ROUTES: ResourceType<RouteStatus> = {
   mayDescribe: (access, { route }) => mayDescribe(access, route),
 }
 
-export function healthWarnings(access: Access, { lazyRoutes, runtime: { clock } }: RouteMonitoringDeps): HealthReason[] {
-  return resourceWarnings(access, ROUTES, lazyRoutes.loaded.statuses, {
+export function healthWarnings(access: Access, { routes, runtime: { clock } }: RouteMonitoringDeps): HealthReason[] {
+  return resourceWarnings(access, ROUTES, routes.statuses, {
     ROUTE_BLOCKED: blockedProblem,
     ROUTE_RECORDS_LOST: ({ route, lost, lostAtMs }) =>
       clock.monotonic() - lostAtMs < LOST_WARNING_MS ? `has missed ${lost} offsets that were deleted from ${route.source}` : undefined,

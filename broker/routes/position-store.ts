@@ -61,7 +61,7 @@ export function clearPositions(broker: RouteServices, name: string): Promise<Cle
 export async function commitAtCoordinator(broker: RouteServices, request: CommitRoutePositionsRequest): Promise<void> {
   const { name, topicId, transaction } = request
   broker.checkServing()
-  const transactions = await broker.groups.transactions.load()
+  const { transactions } = broker.groups
   const shard = await broker.groups.shardOf(name)
   // The producer's previous transaction may have committed, so its positions must not be replaced before its marker arrives.
   const isBlocked = ({ state }: LiveGroup): boolean =>

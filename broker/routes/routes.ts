@@ -49,7 +49,10 @@ export class Routes {
         this.#reconcile(image)
       },
     )
-    this.#reconcile(broker.view.image)
+  }
+
+  start(): void {
+    this.#reconcile(this.#broker.view.image)
   }
 
   get statuses(): RouteStatus[] {

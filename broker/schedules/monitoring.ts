@@ -1,6 +1,5 @@
 /** The metrics and health warnings of schedules and delayed records. Every node loads this file, so it imports only types of the feature. */
 import type { Access } from '../access/access.ts'
-import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import { blockedValue, labelled, type Metrics, type Scrape, unlabelled, unlessEmpty, worstRows } from '../telemetry/metrics.ts'
 import { blockedProblem, type HealthReason, type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
 import type { DelayStatus } from './dispatcher.ts'
@@ -8,7 +7,7 @@ import type { ScheduleStatus } from './schedule-runner.ts'
 import type { Schedules } from './schedules.ts'
 
 export interface ScheduleMonitoringDeps {
-  readonly lazySchedules: LazyCoordinator<Schedules>
+  readonly schedules: Schedules
 }
 
 export const METRICS: Metrics<ScheduleMonitoringDeps> = [
@@ -16,18 +15,18 @@ export const METRICS: Metrics<ScheduleMonitoringDeps> = [
     {
       name: 'tidemark_delayed_records_waiting',
       help: 'Delayed records in the partitions that this node leads that are not due yet',
-      read: ({ lazySchedules }) => lazySchedules.present?.counts.waiting ?? 0,
+      read: ({ schedules }) => schedules.counts.waiting,
     },
     {
       name: 'tidemark_delayed_records_due',
       help: 'Delayed records that are due but not yet written to their topic',
-      read: ({ lazySchedules }) => lazySchedules.present?.counts.due ?? 0,
+      read: ({ schedules }) => schedules.counts.due,
     },
     {
       name: 'tidemark_delayed_overdue_seconds',
       help: 'Time since the oldest undelivered delayed record became due; 0 if none is due',
       note: 'If it keeps growing, a destination partition has no leader or no disk space, or the topic rejects a record.',
-      read: ({ lazySchedules }) => (lazySchedules.present?.overdueMs ?? 0) / 1000,
+      read: ({ schedules }) => schedules.overdueMs / 1000,
     },
   ]),
   labelled(
@@ -36,14 +35,14 @@ export const METRICS: Metrics<ScheduleMonitoringDeps> = [
     [{ name: 'tidemark_schedule_blocked', help: 'Whether an error blocks the runs of a schedule: 1 or 0', read: blockedValue }],
   ),
   labelled(
-    ({ lazySchedules }, scrape) => unlessEmpty(worstRows(lazySchedules.present?.blockedTopics ?? [], scrape, blockedValue)),
+    ({ schedules }, scrape) => unlessEmpty(worstRows(schedules.blockedTopics, scrape, blockedValue)),
     ['topic'],
     [{ name: 'tidemark_delayed_blocked', help: '1 for each topic to which a due delayed record cannot be written', read: blockedValue }],
   ),
 ]
 
-function shownSchedules({ lazySchedules }: ScheduleMonitoringDeps, scrape: Scrape) {
-  const shown = worstRows(lazySchedules.present?.statuses ?? [], scrape, blockedValue)
+function shownSchedules({ schedules }: ScheduleMonitoringDeps, scrape: Scrape) {
+  const shown = worstRows(schedules.statuses, scrape, blockedValue)
   return unlessEmpty(shown.map((status) => ({ ...status, schedule: status.name })))
 }
 
@@ -63,8 +62,8 @@ const DELAYS: ResourceType<DelayStatus> = {
   mayDescribe,
 }
 
-export function healthWarnings(access: Access, { lazySchedules }: ScheduleMonitoringDeps): HealthReason[] {
-  const { statuses = [], blockedTopics = [] } = lazySchedules.present ?? {}
+export function healthWarnings(access: Access, { schedules }: ScheduleMonitoringDeps): HealthReason[] {
+  const { statuses, blockedTopics } = schedules
   return [
     ...resourceWarnings(access, SCHEDULES, statuses, { SCHEDULE_BLOCKED: blockedProblem }),
     ...resourceWarnings(access, DELAYS, blockedTopics, { DELAYED_RECORDS_BLOCKED: blockedProblem }),

@@ -13,10 +13,10 @@ import type { EncodedRecord } from '../coordinator/shard-log.ts'
 import { LastingError } from '../limits/lasting-error.ts'
 import { Alarm } from './alarm.ts'
 import { ambiguityOf } from './cron-ambiguity.ts'
+import { nextRun } from './cron.ts'
 import {
   afterChange,
   afterRun,
-  type NextRun,
   recordOf,
   type Schedule,
   type ScheduleChange,
@@ -124,7 +124,6 @@ export class ScheduleRunner {
 
   /** Authorizes and applies a change. Resolves once it is committed, with the updated schedule, or with undefined if it was deleted. */
   async change(change: ScheduleChange, access: Access): Promise<ScheduleDescription | undefined> {
-    const { nextRun } = await loadCron()
     this.#host.checkActive()
     const current = this.#schedules.get(change.name)
     authorizeChange(access, change, current)
@@ -166,10 +165,9 @@ export class ScheduleRunner {
   /** Stores every run up to `untilMs` as a delayed record. The test clock calls this before it advances, so that no run counts as missed. */
   async runAhead(untilMs: number): Promise<void> {
     while (this.nextRunMs <= untilMs) {
-      const { nextRun } = await loadCron()
       const runs: Promise<void>[] = []
       for (let runMs = this.nextRunMs; runMs <= untilMs && runs.length < RUNS_AHEAD_MAX; runMs = this.nextRunMs)
-        for (const schedule of this.#unheld()) if (schedule.nextMs === runMs) runs.push(this.#run(schedule, runMs, nextRun))
+        for (const schedule of this.#unheld()) if (schedule.nextMs === runMs) runs.push(this.#run(schedule, runMs))
       await Promise.all(runs)
       await nextTurn(this.#broker.runtime.timers)
     }
@@ -194,10 +192,9 @@ export class ScheduleRunner {
     if (this.#isRunning) return
     this.#isRunning = true
     try {
-      const { nextRun } = await loadCron()
       const nowMs = this.#host.nowMs()
       const due = [...this.#unheld()].filter(({ nextMs }) => nextMs !== undefined && nextMs <= nowMs)
-      await Promise.all(due.map((schedule) => this.#run(schedule, nowMs, nextRun)))
+      await Promise.all(due.map((schedule) => this.#run(schedule, nowMs)))
       this.#runError.clear()
     } catch (caught) {
       const error = TidemarkError.from(caught)
@@ -213,7 +210,7 @@ export class ScheduleRunner {
    * Runs one due schedule, or holds its run if it is blocked. The method is async so that a synchronous error becomes a
    * rejection, and does not prevent other schedules from running.
    */
-  async #run(schedule: Schedule, nowMs: number, nextRun: NextRun): Promise<void> {
+  async #run(schedule: Schedule, nowMs: number): Promise<void> {
     if (authorizeRun(this.#broker, schedule) && this.#topicIdOf(schedule) !== undefined)
       return this.#applyStep(schedule.name, afterRun(schedule, nowMs, nextRun))
     this.#held.add(schedule.name)
@@ -270,8 +267,4 @@ function memoryOf(schedule: Schedule | undefined): number {
   if (schedule === undefined) return 0
   const headerBytes = schedule.headers.reduce((sum, [name, value]) => sum + HEADER_BYTES + name.length + (value?.length ?? 0), 0)
   return SCHEDULE_BYTES + (schedule.key?.length ?? 0) + (schedule.value?.length ?? 0) + headerBytes
-}
-
-function loadCron(): Promise<typeof import('./cron.ts')> {
-  return import('./cron.ts')
 }

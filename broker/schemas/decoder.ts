@@ -19,7 +19,7 @@ const UNKNOWN_IDS_MAX = 100
 const REFUSAL_MS = 300_000
 const REFUSALS_MAX = 1000
 
-export type DecoderDeps = RegistryDeps & { readonly lazySchemaThreads: { load(): Promise<SchemaThreads> } }
+export type DecoderDeps = RegistryDeps & { readonly schemaThreads: SchemaThreads }
 
 interface Work {
   readonly schema: FoundSchema
@@ -100,7 +100,7 @@ export class Decoder implements FrameDecoder {
 
   /** Returns the results of one or more leading entries. */
   async #decodeSome(entries: readonly Work[], namesBranches: boolean): Promise<Decoded[]> {
-    const threads = await this.#node.lazySchemaThreads.load()
+    const threads = this.#node.schemaThreads
     const [first] = entries as [Work]
     for (;;) {
       const refusal = this.#refusalOf(first)

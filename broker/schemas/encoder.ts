@@ -66,7 +66,7 @@ export class Encoder {
 
   /** Returns the results of one or more inputs from `start` on. */
   async #encodeSome({ digest, source, size }: FoundSchema, inputs: readonly PayloadInput[], start: number): Promise<EncodedPayload[]> {
-    const threads = await this.#node.lazySchemaThreads.load()
+    const threads = this.#node.schemaThreads
     let length = 0
     const chunk = inputs.slice(start, start + CHUNK_INPUTS).filter(({ text }, at) => (length += text.length) <= CHUNK_LENGTH || at === 0)
     const results = await threads.encode(digest, chunk)

@@ -48,7 +48,7 @@ export interface RegistryResult extends RegistryResponse {
 }
 
 export interface RegistryServices extends PartitionServices {
-  readonly lazySchemaThreads: { load(): Promise<SchemaParser> }
+  readonly schemaThreads: SchemaParser
 }
 
 export class Registry {
@@ -119,7 +119,7 @@ export class Registry {
   }
 
   async #respond(caller: Caller, request: MatchedRequest, state: RegistryState, shard: RegistryShard | undefined): Promise<RegistryResult> {
-    const { runtime, lazySchemaThreads } = this.#node
+    const { runtime, schemaThreads } = this.#node
     const { access } = caller
     const deadlineMs = runtime.clock.monotonic() + REQUEST_TIMEOUT_MS
     const checkCurrent = (): void => {
@@ -135,7 +135,7 @@ export class Registry {
       nextTurn: () => nextTurn(runtime.timers),
       parser: async () => {
         checkCurrent()
-        return lazySchemaThreads.load()
+        return schemaThreads
       },
       reserveId: (importedId) => this.#reserveId(state, importedId),
       change: (decide) =>

@@ -9,6 +9,7 @@ import { TRANSACTION_EPOCH_MAX } from '../../protocol/transactions/limits.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { nextTurn } from '../../runtime/turns.ts'
 import type { InternalTopic } from '../coordinator/internal-topic.ts'
+import { everyOnceUsed } from '../coordinator/once-used.ts'
 import type { Shard } from '../coordinator/shard.ts'
 import { PartitionShardLog } from '../coordinator/shard-log.ts'
 import { Shards } from '../coordinator/shards.ts'
@@ -60,7 +61,12 @@ export class TransactionCoordinator {
       activated: (shard) => void this.#open(shard),
       tick: (shard) => this.#open(shard).tick(),
     })
-    this.#expiry = runtime.timers.every(EXPIRY_PERIOD_MS, () => void this.#expire())
+    this.#expiry = everyOnceUsed(
+      parts,
+      () => parts.topic.metadata !== undefined,
+      EXPIRY_PERIOD_MS,
+      () => void this.#expire(),
+    )
   }
 
   get producerCount(): number {

@@ -20,7 +20,7 @@ export interface ServedConsole {
   open(): Promise<ConsoleFiles>
   /** Returns the node's throughput history, or undefined until the broker has started. */
   traffic(): Traffic | undefined
-  /** Returns the lag history of groups and queues, or undefined if the node coordinates none. */
+  /** Returns the lag history of groups and queues, or undefined until the broker has started. */
   lags(): LagHistory | undefined
 }
 

@@ -32,8 +32,6 @@ export class SessionServer<Detail> {
   }
 
   inject(socket: net.Socket, listenerIndex: number, detail?: Detail): void {
-    // The client may have disconnected while this module was loading.
-    if (socket.destroyed) return
     this.#connections.add(socket)
     this.#serve({ broker: this.#broker, log: this.#log, socket, listenerIndex, readBudget: this.#readBudget }, detail)
   }

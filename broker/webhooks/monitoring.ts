@@ -1,23 +1,22 @@
 /** The metrics and health warnings of the webhooks that this node delivers. */
 import type { Access } from '../access/access.ts'
 import { mayDescribeReader } from '../access/topic-visibility.ts'
-import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import { blockedValue, labelled, type Metrics, unlessEmpty, worstRows } from '../telemetry/metrics.ts'
 import { blockedProblem, type HealthReason, type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
 import type { NamedProgress, Webhooks, WebhookStatus } from './webhooks.ts'
 
 export interface WebhookMonitoringDeps {
-  readonly lazyWebhooks: LazyCoordinator<Webhooks>
+  readonly webhooks: Webhooks
 }
 
 export const METRICS: Metrics<WebhookMonitoringDeps> = [
   labelled(
-    ({ lazyWebhooks }, scrape) => withSubscription(worstRows(lazyWebhooks.loaded.statuses, scrape, blockedValue)),
+    ({ webhooks }, scrape) => withSubscription(worstRows(webhooks.statuses, scrape, blockedValue)),
     ['subscription', 'topic'],
     [{ name: 'tidemark_push_blocked', help: 'Whether an error blocks a webhook: 1 or 0', read: blockedValue }],
   ),
   labelled(
-    ({ lazyWebhooks }, scrape) => withSubscription(worstRows(lazyWebhooks.loaded.progress, scrape, heldValue)),
+    ({ webhooks }, scrape) => withSubscription(worstRows(webhooks.progress, scrape, heldValue)),
     ['subscription', 'topic'],
     [
       {
@@ -52,8 +51,8 @@ const WEBHOOKS: ResourceType<WebhookStatus> = {
   mayDescribe: (access, { name, topic }) => mayDescribeReader(access, { group: name, topic }),
 }
 
-export function healthWarnings(access: Access, { lazyWebhooks }: WebhookMonitoringDeps): HealthReason[] {
-  return resourceWarnings(access, WEBHOOKS, lazyWebhooks.loaded.statuses, {
+export function healthWarnings(access: Access, { webhooks }: WebhookMonitoringDeps): HealthReason[] {
+  return resourceWarnings(access, WEBHOOKS, webhooks.statuses, {
     WEBHOOK_BLOCKED: blockedProblem,
     WEBHOOK_FAILING: ({ isBackingOff }) =>
       isBackingOff ? 'is backing off, because its endpoint keeps failing or has asked for a delay' : undefined,

@@ -62,7 +62,10 @@ export class Webhooks {
       lastWebhooks = image.pushes
       this.#reconcile(image)
     })
-    this.#reconcile(broker.view.image)
+  }
+
+  start(): void {
+    this.#reconcile(this.#broker.view.image)
   }
 
   /** This node's statistics for each webhook that it is delivering. */

@@ -22,7 +22,7 @@ export interface MetadataObserverParts {
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'random' | 'log'>
   readonly nodeId: number
   readonly view: MetadataView
-  readonly channels: () => Promise<PeerChannels>
+  readonly channels: PeerChannels
   /** The initial controller addresses. */
   readonly contacts: readonly PeerAddress[]
   /** The cluster id in the node's data directory. Empty if it has not joined a cluster yet. */
@@ -131,7 +131,7 @@ export class MetadataObserver {
 
   async #poll(): Promise<FetchMetadataResponse> {
     const { nodeId, view, clusterId } = this.#parts
-    const channels = await this.#parts.channels()
+    const { channels } = this.#parts
     const address = this.#polled
     if (address === undefined) throw new TidemarkError('UNAVAILABLE', 'no controller is known')
     const request = { clusterId: view.image.clusterId || clusterId, nodeId, fromOffset: view.image.version, maxWaitMs: POLL_MS }

@@ -38,7 +38,7 @@ export interface CrashDetectorParts {
   readonly nodeId: number
   readonly controller: Controller
   readonly log: RaftLog
-  readonly channels: () => Promise<PeerChannels>
+  readonly channels: PeerChannels
 }
 
 /** What is known about one incarnation of a node. */
@@ -100,7 +100,7 @@ export class CrashDetector {
 
   async #watch(peer: Peer, signal: AbortSignal): Promise<void> {
     const { runtime, log } = this.#parts
-    const channels = await this.#parts.channels()
+    const { channels } = this.#parts
     let backoffMs = RECONNECT_FIRST_MS
     while (!signal.aborted) {
       peer.isSuspect = false
@@ -139,7 +139,7 @@ export class CrashDetector {
 
   /** Returns the id of another node whose connection to the suspect is refused too, or undefined if there is none. */
   async #findWitness({ nodeId, nodeEpoch }: NodeMetadata): Promise<number | undefined> {
-    const channels = await this.#parts.channels()
+    const { channels } = this.#parts
     const request = { clusterId: this.#parts.controller.image.clusterId, nodeId, nodeEpoch }
     const witnesses = [...this.#peers.values()].filter((peer) => peer.watch !== undefined && !peer.isSuspect)
     const candidates = witnesses.map(({ node }) => node)

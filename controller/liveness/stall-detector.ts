@@ -41,7 +41,7 @@ export interface StallDetectorParts {
   readonly electionTimeoutMs: number
   readonly controller: Controller
   readonly log: RaftLog
-  readonly channels: () => Promise<PeerChannels>
+  readonly channels: PeerChannels
 }
 
 /** One period in which an incarnation of a node has not responded. Any contact replaces it, which discards late results. */
@@ -127,9 +127,7 @@ export class StallDetector {
   async #ping(node: NodeMetadata, silence: Silence): Promise<void> {
     const { channels, runtime, stallTimeoutMs } = this.#parts
     silence.isPinging = true
-    const result = await channels()
-      .then((loaded) => loaded.ping(node, runtime.timers, 2 * stallTimeoutMs))
-      .catch(() => 'failed')
+    const result = await channels.ping(node, runtime.timers, 2 * stallTimeoutMs).catch(() => 'failed')
     silence.isPinging = false
     if (result === 'served' && this.#silences.get(node.nodeId) === silence) this.#reached(node)
   }
@@ -143,8 +141,8 @@ export class StallDetector {
     silence.isAsking = true
     const results = await Promise.all(
       this.#witnessesFor(node).map((witness) =>
-        channels()
-          .then((loaded) => loaded.call(witness, ControllerService.probeNode, request, options))
+        channels
+          .call(witness, ControllerService.probeNode, request, options)
           .then(({ response }) => response)
           .catch(() => undefined),
       ),

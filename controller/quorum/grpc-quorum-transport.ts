@@ -34,17 +34,14 @@ interface Peer {
 export class GrpcQuorumTransport implements QuorumTransport {
   readonly #receiver: QuorumReceiver
   readonly #clock: Clock
-  readonly #loadChannels: () => Promise<PeerChannels>
+  readonly #channels: PeerChannels
   readonly #peers = new Map<number, Peer>()
-  #channels: PeerChannels | undefined
-  #loading: Promise<void> | undefined
   #isClosed = false
 
-  /** `loadChannels` is called for the first message, so a quorum of one never calls it. */
-  constructor(receiver: QuorumReceiver, clock: Clock, loadChannels: () => Promise<PeerChannels>) {
+  constructor(receiver: QuorumReceiver, clock: Clock, channels: PeerChannels) {
     this.#receiver = receiver
     this.#clock = clock
-    this.#loadChannels = loadChannels
+    this.#channels = channels
   }
 
   send(to: QuorumVoter, message: Message, sender: QuorumSender): void {
@@ -69,25 +66,23 @@ export class GrpcQuorumTransport implements QuorumTransport {
     this.#isClosed = true
     for (const { stream } of this.#peers.values()) stream?.cancel()
     this.#peers.clear()
-    await this.#loading
   }
 
   #streamTo({ nodeId, host, port }: QuorumVoter): Peer['stream'] {
-    const channels = this.#channelsNow()
-    if (channels === undefined || host === '') return undefined
+    if (this.#isClosed || host === '') return undefined
     let peer = this.#peers.get(nodeId)
     if (peer === undefined || peer.host !== host || peer.port !== port) {
       peer?.stream?.cancel()
       peer = { host, port, stream: undefined, retryAtMs: 0 }
       this.#peers.set(nodeId, peer)
     }
-    if (peer.stream === undefined && this.#clock.monotonic() >= peer.retryAtMs) this.#open(nodeId, peer, channels)
+    if (peer.stream === undefined && this.#clock.monotonic() >= peer.retryAtMs) this.#open(nodeId, peer)
     return peer.stream
   }
 
-  #open(nodeId: number, peer: Peer, channels: PeerChannels): void {
+  #open(nodeId: number, peer: Peer): void {
     const { path, requestSerialize, responseDeserialize } = QuorumService.send
-    const client = channels.client(peer)
+    const client = this.#channels.client(peer)
     const stream: grpc.ClientWritableStream<QuorumMessage> = client.makeClientStreamRequest<QuorumMessage, QuorumSendResponse>(
       path,
       requestSerialize,
@@ -100,27 +95,12 @@ export class GrpcQuorumTransport implements QuorumTransport {
         // If the peer's address has changed since this stream was opened, do not report a disconnect: the peer may be running at the new
         // address.
         if (this.#peers.get(nodeId) !== peer) this.#receiver.unreachable(nodeId)
-        else this.#receiver.disconnected(nodeId, rejectionOf(error, channels))
+        else this.#receiver.disconnected(nodeId, rejectionOf(error, this.#channels))
       },
     )
     // The callback above handles the error. Without a listener, the event would crash the process.
     stream.on('error', () => {})
     peer.stream = stream
-  }
-
-  #channelsNow(): PeerChannels | undefined {
-    if (this.#channels === undefined && !this.#isClosed) {
-      this.#loading ??= this.#loadChannels().then(
-        (channels) => {
-          this.#channels = channels
-        },
-        // The next message retries the load.
-        () => {
-          this.#loading = undefined
-        },
-      )
-    }
-    return this.#channels
   }
 
   #reportDropped(nodeId: number, { type }: Message): void {

@@ -49,7 +49,7 @@ export interface ActiveControllerParts {
   /** This node's controller, if it runs one. */
   readonly local: () => Controller | undefined
   readonly view: MetadataView
-  readonly channels: () => Promise<PeerChannels>
+  readonly channels: PeerChannels
   /** The last known address of the active controller. */
   readonly leader: () => PeerAddress | undefined
   /** Nodes to try when the active controller's address is unknown. */
@@ -112,7 +112,7 @@ export class ActiveController {
     request: WireRequestOf<Call>,
     { signal, isFollowing = true }: SendOptions,
   ): Promise<WireResponseOf<Call>> {
-    const channels = await this.#parts.channels()
+    const { channels } = this.#parts
     let address = this.#parts.leader()
     let last = new TidemarkError('NOT_CONTROLLER', 'no active controller is known', { outcome: 'failed', retryAfterMs: 100 })
     let isWrongCluster = true

@@ -1,4 +1,4 @@
-/** The types of the generated tables of gRPC services: `../gen/client-services.ts` and `../gen/node-services.ts`. */
+/** The types of the generated table of gRPC services, `../gen/client-services.ts`. */
 
 /** One service. Methods have the lowerCamelCase names of the generated code. */
 export interface ServiceEntry {

@@ -112,8 +112,7 @@ backlog of a paused group does not count. While series are omitted, sums over pa
 at once, the least affected can be omitted: delete unused groups, or raise the limit.`
 
 const METRICS = new Map([['node', NODE_METRICS]])
-for (const [name, { load }] of Object.entries(FEATURES)) {
-  const monitoring = await load()
+for (const [name, monitoring] of Object.entries(FEATURES)) {
   if (monitoring.METRICS !== undefined) METRICS.set(name, monitoring.METRICS)
 }
 

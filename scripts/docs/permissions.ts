@@ -1,11 +1,6 @@
 /** Generates the reference of the permissions that each call requires. */
-import {
-  GRPC_PERMISSIONS,
-  HTTP_PERMISSIONS,
-  KAFKA_PERMISSIONS,
-  type RequiredPermission,
-  SQS_PERMISSIONS,
-} from '../../broker/access/required-permissions.ts'
+import { HTTP_PERMISSIONS, KAFKA_PERMISSIONS, type RequiredPermission, SQS_PERMISSIONS } from '../../broker/access/required-permissions.ts'
+import { GRPC_PERMISSIONS } from '../../broker/api/methods.ts'
 import { code, generatedFrom, page, table } from './markdown.ts'
 
 const PROTOCOLS: Readonly<Record<string, Readonly<Record<string, readonly RequiredPermission[]>>>> = {

@@ -51,7 +51,7 @@ export const TRANSPORT_IMPORTS: Readonly<Record<string, string>> = {
 export const STATE_USERS: Readonly<Record<string, string>> = {
   'broker/transport/grpc/services/queue-coordinator-service.ts': 'passes the calls of other nodes to the coordinator',
   'broker/transport/grpc/services/transaction-services.ts': 'passes the calls of other nodes to the coordinator',
-  'broker/transport/grpc/services/queue-service.ts': 'ends the leases of a worker that has disconnected',
+  'broker/transport/grpc/services/work-calls.ts': 'ends the leases of a worker that has disconnected',
   'broker/transport/kafka/connection-login.ts': 'reports failed SASL exchanges',
   'broker/transport/kafka/sasl.ts': 'passes the steps of a SASL exchange on',
   'broker/transport/kafka/handlers/fetch.ts': "reads the epoch for Kafka's divergence fields",

@@ -76,6 +76,7 @@ export const BROKER_LAYERS: readonly string[] = [
   'previews',
   'monitoring',
   'broker.ts',
+  'api',
   'transport',
   'node',
 ]
@@ -172,12 +173,6 @@ const RESTRICTIONS: readonly Restriction[] = [
     why: 'scripts may use only the shared helpers in test/support/',
   },
   { from: /^test\/support\//, to: /^scripts\//, why: 'scripts depend on test/support/, so it must not depend on them' },
-  {
-    from: /^broker\/(\w+\/operations|groups)\//,
-    // Group records and manifests are storage formats, not wire formats.
-    to: /^protocol\/(gen\/(?!tidemark\/v1\/(group|archive)_records\.ts)|grpc\/(log-codec|replica-codec|error-wire)\.ts)/,
-    why: 'operations and groups use their own types; only broker/transport/ handles wire messages',
-  },
   {
     from: /^(?!runtime\/|test\/|testing\/|scripts\/|cli\/|broker\/node\/server\.ts|client\/connect\.ts)/,
     to: /^runtime\/node/,

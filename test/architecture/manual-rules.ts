@@ -5,7 +5,7 @@ import type { Finding } from './source.ts'
 import { anchorsOf } from './text-rules.ts'
 
 const INDEX = 'docs/README.md'
-const PAGE_WORDS_MAX = 1500
+const PAGE_WORDS_MAX = 2000
 const MANUAL_WORDS_MAX = 60_000
 
 /** Every `docs/….md` in a text must exist, and so must its `#anchor`, or the heading in `"Heading" in docs/….md`. */

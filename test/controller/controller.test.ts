@@ -291,7 +291,7 @@ describe('Controller', () => {
       runtime: nodeRuntime(),
       local: () => controller,
       view,
-      channels: neverCalled,
+      channels: { call: neverCalled } as never,
       leader: neverCalled,
       contacts: neverCalled,
     })

@@ -4,22 +4,18 @@ import { FileDescriptorProtoSchema } from '@bufbuild/protobuf/wkt'
 import { expect, it } from 'vitest'
 import { serviceTables } from '../../scripts/service-tables.ts'
 
-function tablesOf(services: Record<string, string[]>, permitted: readonly string[]): Record<string, string> {
+function tablesOf(services: Record<string, string[]>): Record<string, string> {
   const service = Object.entries(services).map(([name, methods]) => ({ name, method: methods.map((method) => ({ name: method })) }))
   const file = create(FileDescriptorProtoSchema, { name: 'tidemark/v1/new.proto', service })
-  return serviceTables([file], Object.fromEntries(permitted.map((path) => [path, []])))
+  return serviceTables([file])
 }
 
-it('restricts a service without permissions to nodes', () => {
-  const tables = tablesOf({ Public: ['Get'], Unlisted: ['Get'] }, ['Public/Get'])
+it('leaves the services for nodes out of the table of the client', () => {
+  const tables = tablesOf({ Public: ['Get'], Redrive: ['Get'] })
   expect(tables['client-services.ts']?.match(/^ {2}\w+:/gm)).toEqual(['  Public:'])
-  expect(tables['node-services.ts']?.match(/^ {2}\w+:/gm)).toEqual(['  Unlisted:'])
-})
-
-it('rejects a method without permissions in a client service', () => {
-  expect(() => tablesOf({ Public: ['Get', 'Report'] }, ['Public/Get'])).toThrow('Public/Report: add the permissions')
+  expect(tables['definitions.ts']?.match(/'\w+\/Get'/g)).toEqual(["'Public/Get'", "'Redrive/Get'"])
 })
 
 it('rejects a method name that two client services have', () => {
-  expect(() => tablesOf({ One: ['Get'], Two: ['Get'] }, ['One/Get', 'Two/Get'])).toThrow('two client services have a method called Get')
+  expect(() => tablesOf({ One: ['Get'], Two: ['Get'] })).toThrow('two client services have a method called Get')
 })

@@ -8,14 +8,7 @@
  * - After DeleteRecords has returned, the log start offset is at least the requested one.
  */
 // Preload the archive, because loading a module from the real disk during a run takes real time.
-import '../../broker/archive/archive.ts'
-import '../../broker/archive/operations/create-point.ts'
-import '../../broker/archive/operations/delete-topics.ts'
-import '../../broker/archive/operations/restore-cluster.ts'
-import '../../broker/transport/grpc/services/archive-services.ts'
 import '../../client/admin/archive-calls.ts'
-import '../../protocol/gen/tidemark/v1/archive.ts'
-import '../../protocol/gen/tidemark/v1/archive_reports.ts'
 import type { NodeConfig } from '../../broker/config/node-config.ts'
 import type { Transaction } from '../../client/transactions/types.ts'
 import { levelOf } from '../../controller/metadata/feature-levels.ts'

@@ -10,8 +10,6 @@
  * - With key ordering, the jobs of a key succeed in offset order.
  */
 // Preloaded for the complete purge, because loading a module takes real time.
-import '../../broker/schedules/operations/complete-purge.ts'
-import '../../broker/schedules/schedules.ts'
 import type { NodeConfig } from '../../broker/config/node-config.ts'
 import type { Partition } from '../../broker/partitions/partition.ts'
 import type { Job } from '../../client/queue/types.ts'

@@ -1,11 +1,2 @@
 /** Preloads the modules that jobs import lazily, because loading one from the real disk during a run takes real time. */
-import '../../broker/archive/archive.ts'
-import '../../broker/backlogs/backlogs.ts'
-import '../../broker/queues/dead-letters/pages.ts'
-import '../../broker/schedules/schedules.ts'
-import '../../broker/transport/grpc/services/dead-letters-service.ts'
-import '../../broker/transport/grpc/services/jobs-service.ts'
-import '../../broker/transport/grpc/services/schedules-service.ts'
-import '../../protocol/gen/tidemark/v1/jobs.ts'
-import '../../protocol/gen/tidemark/v1/schedules.ts'
 import './transaction-modules.ts'

@@ -5,15 +5,8 @@ import { defaultNodeConfig } from '../../broker/config/config.ts'
 import type { OpenSource, Source, SourceOptions } from '../../broker/mirrors/source.ts'
 import type { NodeNetwork } from '../../broker/transport/node-network.ts'
 import { type RunningNode, startNode } from '../../broker/node/server.ts'
-import { addNodeServices, addServices } from '../../broker/transport/grpc/services.ts'
+import { addServices } from '../../broker/transport/grpc/services.ts'
 // Preload lazily imported modules, because loading one from the real disk during a run takes real time.
-import '../../controller/peers/peer-channels.ts'
-import '../../broker/groups/coordinator.ts'
-import '../../broker/transport/grpc/services/groups-service.ts'
-import '../../broker/queues/queues.ts'
-import '../../broker/transport/grpc/services/queue-service.ts'
-import '../../broker/transport/grpc/services/queue-coordinator-service.ts'
-import '../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import { type Api, APIS_BY_KEY } from '../../broker/transport/kafka/apis.ts'
 import { KafkaServer } from '../../broker/transport/kafka/kafka-server.ts'
 import type { Log } from '../../runtime/runtime.ts'
@@ -247,8 +240,7 @@ export class SimNode {
         const server = new SimGrpcServer(life.process, limits.keepaliveIntervalMs + limits.keepaliveTimeoutMs, (peer) =>
           node.broker()?.connectionClosed(peer),
         )
-        addNodeServices(server, node)
-        addServices(server, node.broker)
+        addServices(server, node)
         network.listen(address, server)
         const kafka = new SimKafka(life.process, address, node.broker)
         network.listen(kafkaAddressOf(address), kafka.listener)

@@ -19,7 +19,7 @@ export interface ChangeDescriber<Request, Result> {
  * records it.
  */
 export function audited<Context extends AuditedCaller & { readonly isForwarded: boolean }, Host, Request, Result>(
-  operation: (context: Context, broker: Host, request: Request) => Promise<Result>,
+  operation: (context: Context, broker: Host, request: Request) => Result | Promise<Result>,
   describer: ChangeDescriber<NoInfer<Request>, NoInfer<Result>>,
 ): (context: Context, broker: Host & { readonly audit: Audit | undefined }, request: Request) => Promise<Result> {
   return async (context, broker, request) => {

@@ -4,11 +4,11 @@ import type { RequestContext } from '../../access/request-context.ts'
 import type { Archive } from '../archive.ts'
 import { type ArchiveOperationDeps, beginOperation } from './source.ts'
 
-type CreatePointDeps = Omit<ArchiveOperationDeps, 'lazyArchive'> & { readonly lazyArchive: { load(): Promise<Archive> } }
+type CreatePointDeps = Omit<ArchiveOperationDeps, 'archive'> & { readonly archive: Archive }
 
 export async function createRestorePoint(context: RequestContext, broker: CreatePointDeps): Promise<{ readonly timeMs: number }> {
   await beginOperation(context, broker)
-  const { points, node } = await broker.lazyArchive.load()
+  const { points, node } = broker.archive
   try {
     return { timeMs: await points.request(true, node.router.failoverMs, context.signal) }
   } catch (caught) {

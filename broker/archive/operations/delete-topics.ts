@@ -43,10 +43,7 @@ export interface RemoteSeals {
   sealPartitions(request: SealPartitionsRequest): Promise<SealPartitionsResponse>
 }
 
-type DeleteDeps = { readonly router: Router<RemoteSeals>; readonly lazyArchive: { load(): Promise<Archive> } } & Omit<
-  ArchiveDeps,
-  'router'
-> &
+type DeleteDeps = { readonly router: Router<RemoteSeals>; readonly archive: Archive } & Omit<ArchiveDeps, 'router'> &
   Parameters<typeof abortTransaction>[1]
 
 interface Upload {
@@ -170,7 +167,7 @@ export async function sealPartitions(
 ): Promise<SealPartitionsResponse> {
   const { nodeId } = broker.config
   broker.checkServing()
-  const archive = await broker.lazyArchive.load()
+  const { archive } = broker
   if (!archive.isActive()) throw new TidemarkError('UNAVAILABLE', `node ${nodeId} has no archive.url, or is enabling the archive`)
   const seal = async (partition: number): Promise<SealedPartition> => {
     const replica = broker.partitions.peekById(topicId, partition)

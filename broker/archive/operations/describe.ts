@@ -6,7 +6,6 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
-import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { type Router, THIS_NODE } from '../../records/router.ts'
 import type { Archive } from '../archive.ts'
@@ -58,7 +57,7 @@ export interface RemoteArchive {
 }
 
 type DescribeDeps = Pick<PartitionServices, 'catchUp' | 'checkServing' | 'config' | 'view'> & {
-  readonly lazyArchive: LazyCoordinator<Archive>
+  readonly archive: Archive
   readonly router: Router<RemoteArchive>
 }
 
@@ -116,15 +115,13 @@ function pointStatus(image: MetadataImage, reports: readonly NodeReport[], seesS
 }
 
 export async function reportArchive(broker: DescribeDeps, request: ReportRequest): Promise<NodeProgress> {
-  const { config, lazyArchive, view } = broker
+  const { config, archive, view } = broker
   broker.checkServing()
   await view.waitForVersion(request.metadataVersion - 1, { timeoutMs: METADATA_WAIT_MS })
   const isConfigured = config.archive.url !== ''
-  const archive = isConfigured ? await lazyArchive.load() : lazyArchive.present
   return {
-    ...(archive?.report(request.topics) ?? EMPTY_REPORT),
-    metadata: undefined,
-    ...archive?.reportCluster(),
+    ...archive.report(request.topics),
+    ...archive.reportCluster(),
     everyMs: isConfigured ? config.archive.everyMs : undefined,
   }
 }

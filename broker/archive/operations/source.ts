@@ -8,7 +8,7 @@ import type { ArchiveServices } from '../services.ts'
 import type { ObjectStore } from '../store/object-store.ts'
 
 export type ArchiveOperationDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'controller' | 'view'> & {
-  readonly lazyArchive: { load(): Promise<ArchiveServices> }
+  readonly archive: ArchiveServices
 }
 
 /** Requires `alter` on the cluster, because the node's credentials reach deleted records and the data of other clusters. */
@@ -16,7 +16,7 @@ export async function beginOperation({ access }: RequestContext, broker: Archive
   broker.checkServing()
   access.check('alter', 'cluster', CLUSTER_NAME)
   await broker.catchUp.requireSync()
-  return broker.lazyArchive.load()
+  return broker.archive
 }
 
 /** Names an archive in a request. An empty field selects the default. */

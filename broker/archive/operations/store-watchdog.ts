@@ -10,7 +10,7 @@ import type { NodeServices } from '../../membership/services.ts'
 import type { ArchiveServices } from '../services.ts'
 import type { ArchiveSource } from './source.ts'
 
-type WatchdogDeps = Pick<NodeServices, 'config' | 'runtime'> & { readonly lazyArchive: { readonly present: ArchiveServices | undefined } }
+type WatchdogDeps = Pick<NodeServices, 'config' | 'runtime'> & { readonly archive: ArchiveServices }
 
 type Operation<Deps, Request, Result> = (context: RequestContext, broker: Deps, request: Request) => Promise<Result>
 
@@ -21,10 +21,9 @@ const PROBE_TIMEOUT_MS = 20_000
 const PROBE_KEY = 'probe'
 
 export function withStoreWatchdog<Deps, Request extends object, Result>(
-  load: () => Promise<Operation<Deps, Request, Result>>,
+  operation: Operation<Deps, Request, Result>,
 ): Operation<Deps & WatchdogDeps, Request, Result> {
   return async (context, broker, request) => {
-    const operation = await load()
     const abort = linkAbort(context.signal)
     const { source } = request as { readonly source?: ArchiveSource | undefined }
     const outage = Promise.withResolvers<never>()
@@ -41,10 +40,9 @@ export function withStoreWatchdog<Deps, Request extends object, Result>(
 
 async function probe(broker: WatchdogDeps, url: string, signal: AbortSignal, onOutage: (error: TidemarkError) => void): Promise<void> {
   const { timers } = broker.runtime
+  const { stores } = broker.archive
   for (;;) {
     await sleep(PROBE_INTERVAL_MS, timers, signal)
-    const stores = broker.lazyArchive.present?.stores
-    if (stores === undefined) continue
     const store = await stores.at(stores.relativeUrl(url))
     const message = `the object store ${store.url} has not responded to node ${broker.config.nodeId} for ${PROBE_TIMEOUT_MS / 1000} s`
     const timer = timers.after(PROBE_TIMEOUT_MS, () => onOutage(new TidemarkError('ARCHIVE_UNAVAILABLE', message)))

@@ -22,7 +22,7 @@ export interface RemoteBacklogs {
 
 export interface DescribeBacklogDeps extends Pick<NodeServices, 'catchUp' | 'checkServing' | 'view'> {
   readonly router: Router<RemoteBacklogs>
-  readonly lazyBacklogs: { load(): Promise<Backlogs> }
+  readonly backlogs: Backlogs
 }
 
 /** Returns one entry per partition, or none if the topic has no limit. Rejects with a retriable error while a backlog is unknown. */
@@ -50,7 +50,7 @@ export async function describeBacklog(caller: Caller, broker: DescribeBacklogDep
 }
 
 async function describeLed({ access }: Caller, broker: DescribeBacklogDeps, topicId: string): Promise<BacklogDescription[]> {
-  const topic = (await broker.lazyBacklogs.load()).of(topicId)
+  const topic = broker.backlogs.of(topicId)
   await topic?.measure()
   return (topic?.partitions ?? []).map(({ partition: { partition }, limit, records, groups }) => ({
     partition,

@@ -2,7 +2,6 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Change } from '../../access/audit/audited.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { AmqpResource, DeclareAmqpRequest, DeclareAmqpResponse, DeleteAmqpRequest } from '../admin-types.ts'
 import { checkKnownArguments, checkSameArguments, EXCHANGE_RULES, OPERATOR_ARGUMENTS, QUEUE_RULES } from '../arguments.ts'
@@ -18,10 +17,10 @@ import { TOPIC_SETTINGS } from '../stores/durable-store.ts'
 import { ExchangeError } from './exchange-error.ts'
 import { SHORT_STRING_BYTES_MAX } from './field-codec.ts'
 import { formatArguments, parseArguments } from './json-arguments.ts'
-import { loadExchanges } from './open-session.ts'
+import { checkAvailable } from './open-session.ts'
 
 interface ChangeDeps {
-  readonly lazyExchanges: LazyCoordinator<Exchanges>
+  readonly exchanges: Exchanges
 }
 
 interface Declaration extends BindingDeclaration, ExchangeDeclaration, QueueDeclaration {
@@ -96,11 +95,11 @@ async function changeBindings(scope: Scope, binding: Declaration, action: 'bind'
 /** Returns the action of the change, or undefined if there was nothing to change. */
 async function run(
   context: RequestContext,
-  { lazyExchanges }: ChangeDeps,
+  { exchanges: node }: ChangeDeps,
   vhost: string,
   work: (scope: AdminScope) => Promise<unknown>,
 ): Promise<AdminScope['action']> {
-  const node = await loadExchanges(lazyExchanges)
+  checkAvailable(node)
   const scope = new AdminScope(node, context, vhost, new Flow(node, context, { blocked() {}, resumed() {} }))
   try {
     await node.topology.refresh()

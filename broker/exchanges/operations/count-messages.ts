@@ -26,7 +26,6 @@ export async function countMessages(broker: CountDeps, queues: readonly StoredQu
 /** Uses the node's permissions, because a declaration also returns a count without access to the group. */
 async function countDurable(broker: CountDeps, queues: readonly StoredQueue[]): Promise<QueueCounts[]> {
   const groups = new Map(queues.map(({ resource }) => [resource, queueNameOf(resource).group]))
-  await broker.lazyQueues.load()
   const counts = (await describeQueues(nodeContext(broker, queueNameOf('').purpose), broker, { topic: '', group: '' }))
     .filter(({ topic, group, partition, error }) => groups.get(topic) === group && partition === 0 && error === undefined)
     .map(({ topic, ready, leased }) => ({ resource: topic, ready, unacknowledged: leased }))

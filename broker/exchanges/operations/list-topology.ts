@@ -7,7 +7,7 @@ import type { AmqpResource, ListAmqpRequest, ListAmqpResponse, StoredBinding, St
 import { argumentsOf } from '../fields.ts'
 import { virtualHostOf } from '../names.ts'
 import { argumentText } from './argument-text.ts'
-import type { CountDeps } from './count-messages.ts'
+import { type CountDeps, countMessages } from './count-messages.ts'
 import { formatArguments } from './json-arguments.ts'
 
 export async function listTopology({ access }: RequestContext, broker: CountDeps, request: ListAmqpRequest): Promise<ListAmqpResponse> {
@@ -18,7 +18,7 @@ export async function listTopology({ access }: RequestContext, broker: CountDeps
   const isSelected = (vhost: string | undefined): boolean => request.vhost === undefined || request.vhost === vhost
   const isListed = ({ resource, virtualHost }: StoredExchange | StoredQueue): boolean => isSelected(virtualHost) && isVisible(resource)
   const stored = [...image.topology.queues.values()].filter((queue) => isListed(queue) && findQueue(image, queue.resource) !== undefined)
-  const counts = request.counts && stored.length > 0 ? await (await import('./count-messages.ts')).countMessages(broker, stored) : undefined
+  const counts = request.counts && stored.length > 0 ? await countMessages(broker, stored) : undefined
   const queues = stored.map((queue) => ({
     ...describe('queue', queue, request),
     topic: queue.node === undefined ? queue.resource : undefined,

@@ -3,7 +3,6 @@ import { checkAllNodesSupport } from '../../../controller/metadata/feature-level
 import { isRunning } from '../../../controller/metadata/topology-lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import type { Exchanges, OpenSession } from '../exchanges.ts'
 import { SessionChannel } from '../session/channel.ts'
 import { Flow } from '../session/flow.ts'
@@ -15,13 +14,13 @@ import { ExchangeError } from './exchange-error.ts'
 /** `fallbackHost` replaces a virtual host that does not exist. */
 export async function openSession(
   context: RequestContext,
-  { lazyExchanges }: { readonly lazyExchanges: LazyCoordinator<Exchanges> },
+  { exchanges: node }: { readonly exchanges: Exchanges },
   virtualHost: string,
   events: SessionEvents,
   fallbackHost?: string,
 ): Promise<Session> {
   if (!virtualHost.isWellFormed()) throw new ExchangeError('NOT_ALLOWED', 'the name of a virtual host must be UTF-8')
-  const node = await loadExchanges(lazyExchanges)
+  checkAvailable(node)
   const { view, config } = node.broker
   if (virtualHost !== '/' && !node.broker.hasMetadataLease()) {
     await node.topology.refresh()
@@ -39,14 +38,12 @@ export async function openSession(
 }
 
 /** Throws unless this node can accept declarations. */
-export async function loadExchanges(lazyExchanges: LazyCoordinator<Exchanges>): Promise<Exchanges> {
-  const node = await lazyExchanges.load()
+export function checkAvailable(node: Exchanges): void {
   const { image } = node.broker.view
   node.broker.checkServing()
   checkAllNodesSupport(image, 'exchanges')
   if (!isRunning(image, node.topology.thisNode)) throw new TidemarkError('UNAVAILABLE', 'the node has not joined its cluster')
   if (node.isolation !== undefined) throw node.isolation
-  return node
 }
 
 class NodeSession implements Session, OpenSession {
@@ -62,6 +59,7 @@ class NodeSession implements Session, OpenSession {
     this.#scope = new Scope(node, context, virtualHost, flow)
     this.#events = events
     node.sessions.set(this.#scope.id, this)
+    node.start()
     this.renewLogin()
   }
 

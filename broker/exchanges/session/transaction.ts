@@ -112,7 +112,6 @@ export class Transaction {
       partition: 0,
     }))
     const acknowledgements = Array.from(chunksOf(receipts, WORK_MESSAGES_MAX), (chunk) => acknowledgeStep(context, broker, chunk, () => {}))
-    await broker.lazyTransactions.load()
     try {
       await writeAtomically(context, broker, [...acknowledgements, this.#writeStep(copies)])
     } catch (error) {

@@ -103,7 +103,6 @@ export class MessageCounter {
   async #summary({ topicId }: Partition): Promise<QueueSummary> {
     const { group } = this.#name
     const knownQueues = [SHARED_PARTITION, 0].map((partition) => ({ group, topicId, partition }))
-    await this.#broker.lazyQueues.load()
     const [summary] = await listQueues(this.#broker, { group, topicId, knownQueues }, COORDINATOR_RETRY_MS)
     if (summary !== undefined) return summary
     await ensureQueue(this.#context, this.#broker, this.#name)

@@ -42,7 +42,8 @@ export async function stageKafkaOffsets(
 async function stageAllowed(broker: StageOffsetsDeps, request: KafkaStageRequest): Promise<readonly CommitResult[]> {
   const { transactionalId: id, producerId, epoch, add, group } = request
   const partitions = await resolveOffsets(broker, request.partitions)
-  const [coordinators, transactions] = await Promise.all([broker.lazyTransactions.load(), broker.groups.transactions.load()])
+  const coordinators = broker.transactions
+  const { transactions } = broker.groups
   const { fences } = transactions
   // Use one shard and one fence before and after the registration, so that a marker that arrives in between is noticed.
   const shard = await broker.groups.shardOf(group)

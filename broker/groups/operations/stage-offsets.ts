@@ -23,7 +23,7 @@ import {
   waitForPendingOffsets,
 } from './groups.ts'
 
-export type StageOffsetsDeps = GroupsDeps & { readonly lazyTransactions: { load(): Promise<Transactions> } }
+export type StageOffsetsDeps = GroupsDeps & { readonly transactions: Transactions }
 
 /**
  * Stages offsets in a transaction of the client library. They are fenced like a plain commit. Returns one result per partition, in request
@@ -42,9 +42,9 @@ export async function stageLibraryOffsets(
     throw invalidRequest(`the producer epoch is ${epoch}, but must be from 0 to ${TRANSACTION_EPOCH_MAX}`)
   if (refusals.some((refusal) => refusal !== undefined))
     return request.partitions.map(({ topic, partition }, at) => ({ topic, partition, error: refusals[at], offset: 0 }))
-  await (await broker.lazyTransactions.load()).enable()
+  await broker.transactions.enable()
   const partitions = await resolveOffsets(broker, request.partitions)
-  const transactions = await broker.groups.transactions.load()
+  const { transactions } = broker.groups
   const shard = await broker.groups.shardOf(group)
   const mustBeStable = requireStable ? keysOf(partitions, broker.groups.topics) : []
   // The producer's previous transaction may have committed, so its offsets must not be replaced before its marker arrives.

@@ -5,7 +5,6 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { readMaxTimestamp, MIRRORED_PRODUCER_ID_MIN } from '../../../protocol/records/batch-header.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { allOf } from '../../../runtime/concurrently.ts'
-import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import { THIS_NODE } from '../../records/router.ts'
@@ -24,7 +23,7 @@ import {
 } from '../services.ts'
 import { lowerOffsets, syncGroups } from '../sync/groups.ts'
 
-export type MirrorDeps = MirrorServices & { readonly lazyMirrors: LazyCoordinator<Mirrors> }
+export type MirrorDeps = MirrorServices & { readonly mirrors: Mirrors }
 
 const WAIT_MS = 3000
 const REPORT_TIMEOUT_MS = 5000
@@ -56,7 +55,6 @@ async function begin(broker: MirrorDeps, { name, topics, metadataVersion }: Mirr
   await broker.view.waitForVersion(metadataVersion - 1, { timeoutMs: WAIT_MS })
   if (broker.view.image.version < metadataVersion) throw unavailable(`node ${broker.config.nodeId} has outdated metadata`)
   existingMirror(broker, name)
-  await broker.lazyMirrors.load()
   const names = new Set(topics)
   return topicsOfMirror(broker.view.image, name).filter((topic) => names.has(topic.name))
 }
@@ -77,7 +75,7 @@ export async function collectReports(broker: MirrorDeps, name: string): Promise<
 
 export async function reportMirror(broker: MirrorDeps, request: MirrorNodeRequest): Promise<MirrorReport> {
   await begin(broker, request)
-  return broker.lazyMirrors.loaded.report(request.name)
+  return broker.mirrors.report(request.name)
 }
 
 /** Returns the committed end of every partition. Throws a retriable error unless exactly one leader reports each. */

@@ -60,7 +60,7 @@ export async function compareMirrorPage(
   led.checkLeadership(undefined)
   led.checkWatermarkKnown()
   const compare = (link: Link): Promise<VerifyMirrorResponse> => comparePage(link, led, offset)
-  const running = broker.lazyMirrors.present?.linkOf(name)
+  const running = broker.mirrors.linkOf(name)
   // The running mirror saves a connection for each page, but its metadata can be outdated.
   const result = running && (await compare(running).catch(() => undefined))
   return result?.differences.length === 0 ? result : withLink(broker, existingMirror(broker, name), compare)

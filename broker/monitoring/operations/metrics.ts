@@ -5,7 +5,7 @@ import { hostOf } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { TopicFilter } from '../../access/topic-visibility.ts'
 import { renderAll, type Scrape } from '../../telemetry/metrics.ts'
-import { loadMonitoring, type MonitoringDeps } from '../features.ts'
+import { FEATURES, type MonitoringDeps } from '../features.ts'
 import { NODE_METRICS } from '../node-metrics.ts'
 
 /** Event loop delay, garbage collection, memory and CPU. Collection starts with the first scrape. */
@@ -27,7 +27,7 @@ export async function renderMetrics(context: RequestContext, broker: MonitoringD
 
 async function renderFeatures(broker: MonitoringDeps, scrape: Scrape): Promise<string> {
   let text = ''
-  for (const { METRICS } of await loadMonitoring(broker)) {
+  for (const { METRICS } of Object.values(FEATURES)) {
     if (METRICS === undefined) continue
     // Several features each visit all partitions.
     await nextTurn(broker.runtime.timers)

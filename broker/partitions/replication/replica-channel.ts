@@ -4,12 +4,12 @@ import type { PeerAddress, PeerChannels } from '../../../controller/peers/peer-c
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/replica.ts'
 import { type ReplicaFetchResponseMessage, replicaService } from '../../../protocol/grpc/replica-codec.ts'
-import type { NodeCredentials } from './direct-stream.ts'
+import { type NodeCredentials, openDirectStream } from './direct-stream.ts'
 import type { ReplicaChannel, ReplicaStream, ReplicaStreamEvents } from './replica-fetcher.ts'
 
 export interface ReplicaChannelParts {
   addressOf(nodeId: number): PeerAddress | undefined
-  channels(): Promise<PeerChannels>
+  readonly channels: PeerChannels
   /** Returns the current credentials for a direct stream. Undefined if the node's network does not support direct streams. */
   readonly credentials: (() => NodeCredentials) | undefined
 }
@@ -22,57 +22,38 @@ export class NetworkReplicaChannel implements ReplicaChannel {
   }
 
   open(nodeId: number, events: ReplicaStreamEvents): ReplicaStream {
-    return new PendingStream(events, (guarded) => this.#connect(nodeId, guarded))
-  }
-
-  /** Loads the code for the connection, and returns a function that opens it. */
-  async #connect(nodeId: number, events: ReplicaStreamEvents): Promise<() => ReplicaStream> {
-    const { credentials } = this.#parts
-    const address = this.#parts.addressOf(nodeId)
-    if (address === undefined) throw new TidemarkError('UNAVAILABLE', `the address of node ${nodeId} is not known`)
-    const channels = await this.#parts.channels()
-    if (credentials === undefined) return () => openGrpcStream(channels, address, events)
-    const { openDirectStream } = await import('./direct-stream.ts')
-    const viaGrpc = (): ReplicaStream => new PendingStream(events, async (guarded) => () => openGrpcStream(channels, address, guarded))
-    return () => openDirectStream(address, credentials(), events, viaGrpc)
+    return guarded(events, (guardedEvents) => {
+      const { channels, credentials } = this.#parts
+      const address = this.#parts.addressOf(nodeId)
+      if (address === undefined) throw new TidemarkError('UNAVAILABLE', `the address of node ${nodeId} is not known`)
+      const viaGrpc = (): ReplicaStream => guarded(guardedEvents, (inner) => openGrpcStream(channels, address, inner))
+      return credentials === undefined ? viaGrpc() : openDirectStream(address, credentials(), guardedEvents, viaGrpc)
+    })
   }
 }
 
-/** A stream that queues requests until it is open, and that reports any failure once and only while it is not closed. */
-class PendingStream implements ReplicaStream {
-  #queued: ReplicaFetchRequest[] = []
-  #stream: ReplicaStream | undefined
-  #isClosed = false
-
-  constructor(events: ReplicaStreamEvents, connect: (events: ReplicaStreamEvents) => Promise<() => ReplicaStream>) {
-    const received = (response: ReplicaFetchResponseMessage): void => {
-      if (!this.#isClosed) events.received(response)
-    }
-    const broken = (error: Error): void => {
-      if (this.#isClosed) return
-      this.close()
-      events.broken(error)
-    }
-    connect({ received, broken })
-      .then((open) => {
-        if (this.#isClosed) return
-        this.#stream = open()
-        for (const request of this.#queued.splice(0)) this.#stream.send(request)
-      })
-      .catch((error: unknown) => broken(TidemarkError.from(error)))
+/** Opens a stream that reports any failure once, after this call has returned, and only while it is not closed. */
+function guarded(events: ReplicaStreamEvents, open: (events: ReplicaStreamEvents) => ReplicaStream): ReplicaStream {
+  let stream: ReplicaStream | undefined
+  let isClosed = false
+  const close = (): void => {
+    isClosed = true
+    stream?.close()
   }
-
-  send(request: ReplicaFetchRequest): void {
-    if (this.#isClosed) return
-    if (this.#stream === undefined) this.#queued.push(request)
-    else this.#stream.send(request)
+  const received = (response: ReplicaFetchResponseMessage): void => {
+    if (!isClosed) events.received(response)
   }
-
-  close(): void {
-    this.#isClosed = true
-    this.#queued = []
-    this.#stream?.close()
+  const broken = (error: Error): void => {
+    if (isClosed) return
+    close()
+    events.broken(error)
   }
+  try {
+    stream = open({ received, broken })
+  } catch (error) {
+    queueMicrotask(() => broken(TidemarkError.from(error)))
+  }
+  return { send: (request) => (isClosed ? undefined : stream?.send(request)), close }
 }
 
 function openGrpcStream(channels: PeerChannels, address: PeerAddress, events: ReplicaStreamEvents): ReplicaStream {

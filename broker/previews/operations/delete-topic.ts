@@ -36,7 +36,6 @@ async function effectsOf(context: RequestContext, broker: DeleteTopicDeps, topic
     return [undetermined('the records and dependents', 'you may not describe the topic')]
   const orGap = (subject: string, lookup: Promise<Effect[]>): Promise<Effect[]> =>
     lookup.catch((error: unknown) => [undetermined(subject, TidemarkError.from(error).code)])
-  await broker.lazySchedules.load()
   const [positions, { readers, gaps }, delayed, schedules] = await Promise.all([
     positionsOf(broker, topic, { kind: 'latest' }),
     readersOf(context, broker, topic),

@@ -6,7 +6,6 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { findOffsets, type ListOffsetsPartition, type ListOffsetsResult } from '../../records/operations/logs.ts'
 import type { Router } from '../../records/router.ts'
 import type { JobResponse } from '../leader/job-request.ts'
@@ -18,8 +17,7 @@ import type { JobsDeps } from './jobs.ts'
 import { releaseJobs, routeWork } from './jobs.ts'
 import { type PartitionWorkRequest, workPermissions } from './queues.ts'
 
-export type AtLeaderDeps = { readonly lazyQueues: LazyCoordinator<Queues>; readonly router: Router<RemotePeek> } & DescribeQueuesDeps &
-  JobsDeps
+export type AtLeaderDeps = { readonly queues: Queues; readonly router: Router<RemotePeek> } & DescribeQueuesDeps & JobsDeps
 
 export interface PeekRequest extends PeekFilter {
   readonly group: string
@@ -156,5 +154,5 @@ async function prepareQueueCall(
 ): Promise<void> {
   broker.checkServing()
   authorize(access, permissions)
-  await Promise.all([broker.catchUp.ensureTopics([topic]), broker.lazyQueues.load()])
+  await broker.catchUp.ensureTopics([topic])
 }

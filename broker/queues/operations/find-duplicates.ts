@@ -69,7 +69,7 @@ async function unfinishedJob(broker: FindDuplicatesDeps, place: QueuePlace, requ
   const token = id === undefined ? undefined : parseJobId(id).token
   let delayed: DedupedJob | undefined
   if (token !== undefined && isDelayedToken(token)) {
-    const { dedupe } = await (await broker.lazySchedules.load()).findJob({
+    const { dedupe } = await broker.schedules.findJob({
       ...requestFor(place),
       token,
       delivers: false,
@@ -103,7 +103,7 @@ function windowOf({ source }: QueuePlace, { timeMs }: DedupedJob): { readonly fr
 async function findDelayed(broker: FindDuplicatesDeps, place: QueuePlace, own: DedupedJob): Promise<DedupedJob[]> {
   const { dedupe } = own
   const request = { ...requestFor(place), token: '', delivers: false, duplicates: { dedupe, ...windowOf(place, own) } }
-  const { duplicates } = await (await broker.lazySchedules.load()).findJob(request)
+  const { duplicates } = await broker.schedules.findJob(request)
   return duplicates.map(({ token = '', partition, dueMs }) => ({ dedupe, partition, offset: undefined, token, timeMs: dueMs }))
 }
 

@@ -69,7 +69,7 @@ async function claimAt(broker: FreeDedupeDeps, place: QueuePlace, offset: number
 /** Searches in the direction in which a record moves. */
 async function claimOfUnread(broker: FreeDedupeDeps, place: QueuePlace, token: string): Promise<FoundClaim> {
   if (isDelayedToken(token)) {
-    const { isFound, dedupe } = await (await broker.lazySchedules.load()).findJob({ ...requestFor(place), token, delivers: false })
+    const { isFound, dedupe } = await broker.schedules.findJob({ ...requestFor(place), token, delivers: false })
     if (isFound) return dedupe && claimOf(dedupe, 0, timeOfToken(token) + LATE_DELIVERY_MS, token)
   }
   const where = (await broker.queues.search.find(place, [token], 0, true)).get(token)

@@ -75,7 +75,7 @@ export async function prepareJobs(
   )
   await broker.time.whenKnown()
   if (delayMs > 0) broker.time.checkDecided()
-  const nowMs = delayMs > 0 ? (await broker.lazySchedules.load()).nowMs() + broker.time.lagMaxMs : broker.time.now()
+  const nowMs = delayMs > 0 ? broker.schedules.nowMs() + broker.time.lagMaxMs : broker.time.now()
   return { nowMs: Math.floor(nowMs), errors, delayed, partitionCount: source.partitions.length }
 }
 

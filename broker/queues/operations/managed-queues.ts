@@ -5,7 +5,6 @@
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { companionTopics } from '../../../protocol/jobs/companion-topics.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { withCurrentImage } from '../../membership/current-image.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { nodeContext } from '../../records/node-context.ts'
@@ -22,7 +21,7 @@ export type ManagedQueueDeps = ConfigsDeps &
   DeletionDeps &
   DescribeQueuesDeps &
   JobsDeps &
-  Pick<PartitionServices, 'connectionBudget'> & { readonly lazyQueues: LazyCoordinator<Queues> }
+  Pick<PartitionServices, 'connectionBudget'> & { readonly queues: Queues }
 
 export type Settings = Readonly<Record<string, string>>
 
@@ -71,7 +70,6 @@ export async function createManagedQueue(context: RequestContext, broker: Manage
     await syncMetadata(context, broker)
     queue.checkExisting(broker.view.image.topics.get(queue.topic))
   } else if (error !== undefined) throw error
-  await broker.lazyQueues.load()
   await ensureQueue(nodeContext(broker, queue.purpose), broker, queue)
 }
 
@@ -136,7 +134,6 @@ export async function countJobs(
 ): Promise<{ readonly ready: number; readonly inFlight: number }> {
   const context = nodeContext(broker, purpose)
   const queue = { topic, group }
-  await broker.lazyQueues.load()
   let partitions = await describeQueues(context, broker, queue)
   if (partitions.length === 0) partitions = await ensureQueue(context, broker, queue).then(() => describeQueues(context, broker, queue))
   for (const { error } of partitions) if (error !== undefined) throw error

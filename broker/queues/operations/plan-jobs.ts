@@ -1,14 +1,13 @@
 /** Builds the records of new jobs, for clients that do not build them themselves. */
 import { type CheckedJob, partitionOfJob, planJob } from '../../../protocol/jobs/job-options.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { NewRecord, TopicWriter } from '../../records/topic-writer.ts'
 import type { Queues } from '../queues.ts'
 import { type JobDependencyDeps, prepareJobs } from './job-dependencies.ts'
 import type { QueueName } from './reset-queues.ts'
 
-type PlanJobsDeps = JobDependencyDeps & Pick<NodeServices, 'catchUp' | 'runtime'> & { readonly lazyQueues: LazyCoordinator<Queues> }
+type PlanJobsDeps = JobDependencyDeps & Pick<NodeServices, 'catchUp' | 'runtime'> & { readonly queues: Queues }
 
 export interface NewJob {
   readonly record: NewRecord
@@ -33,7 +32,6 @@ export async function planJobs(
   { topic, group, writer, jobs, nowMs, decorate }: PlanJobsRequest,
 ): Promise<(job: NewJob) => JobRecord> {
   const { random } = broker.runtime
-  await broker.lazyQueues.load()
   await broker.catchUp.ensurePartitions(
     topic,
     jobs.map(({ record }) => record),

@@ -40,7 +40,7 @@ export function runJobNow(context: RequestContext, broker: JobStatusDeps, reques
   return rerun(context, broker, request, isDue, async ({ source, queueId }, { offset, attempts }) => {
     if (attempts > 0) return broker.queues.retries.requestBackoffEnd({ ...queueId, offset, attempts })
     context.access.check('write', 'topic', source.name)
-    const schedules = await broker.lazySchedules.load()
+    const { schedules } = broker
     await schedules.findJob({ topic: source.name, topicId: source.topicId, token: parseJobId(request.id).token, delivers: true })
   })
 }

@@ -31,7 +31,7 @@ export interface DelayedJobs {
   }>
 }
 
-export type TokenSearchDeps = JobRequestsDeps & { readonly lazySchedules: { load(): Promise<DelayedJobs> } }
+export type TokenSearchDeps = JobRequestsDeps & { readonly schedules: DelayedJobs }
 
 /** An offset, or the state of a job without one. `waiting`: its record is behind an open transaction, or part of one. */
 export type Whereabouts = number | 'delayed' | 'waiting'
@@ -94,7 +94,7 @@ export class TokenSearch {
   /** Returns the due tokens that may still be delayed: too many records have their due time to read them all. */
   async #findDelayed({ source }: QueuePlace, tokens: string[], isExact: boolean, found: Map<string, Whereabouts>): Promise<string[]> {
     if (tokens.length === 0) return []
-    const schedules = await this.#broker.lazySchedules.load()
+    const { schedules } = this.#broker
     const nowMs = schedules.nowMs()
     const isDue = (token: string): boolean => timeOfToken(token) <= nowMs
     for (const token of tokens) if (!isExact && !isDue(token)) found.set(token, 'delayed')

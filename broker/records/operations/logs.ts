@@ -181,7 +181,7 @@ async function findOffset(
     const view = { partition, isUncommitted, endOffset: isUncommitted ? highWatermark : partition.stableOffset }
     if (target.kind === 'latest')
       return { highWatermark, gaps, tombstones, heldBackMs: partition.heldBackMs(time.atMost()), ...atOffset(view.endOffset) }
-    return { highWatermark, ...(await findAmongTransactions(await offsetLookups.transactional.load(), view, target)) }
+    return { highWatermark, ...(await findAmongTransactions(offsetLookups.transactional, view, target)) }
   }
   switch (target.kind) {
     case 'latest':
@@ -196,7 +196,7 @@ async function findOffset(
       // Offset arithmetic would end in a gap of which the partition knows nothing.
       if (partition.log.compactor.sparseBelow > log.logStartOffset || partition.isTiered) {
         const view = { partition, isUncommitted, endOffset: highWatermark }
-        return { highWatermark, ...(await findAmongTransactions(await offsetLookups.transactional.load(), view, target)) }
+        return { highWatermark, ...(await findAmongTransactions(offsetLookups.transactional, view, target)) }
       }
       return atOffset(
         Math.max(log.logStartOffset, stepBack(gaps, Math.min(target.beforeOffset ?? highWatermark, highWatermark), target.count)),

@@ -1,11 +1,10 @@
 /** Collects the state of routes from all nodes: positions from the coordinators, and errors from the leaders of the source partitions. */
-import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { partitionOf, topicIdOf } from '../../groups/partition-keys.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import type { Routes } from '../routes.ts'
 import type { CoordinatedRoute, ReportRoutesRequest, ReportRoutesResponse, RouteServices } from '../services.ts'
 
-export type ReportDeps = RouteServices & { readonly lazyRoutes: LazyCoordinator<Routes> }
+export type ReportDeps = RouteServices & { readonly routes: Routes }
 
 /** How long a node waits for its metadata, and then for stopped copiers. */
 const WAIT_MS = 2000
@@ -35,15 +34,15 @@ export async function awaitApplied(broker: ReportDeps, name: string): Promise<vo
 }
 
 export async function reportRoutes(broker: ReportDeps, request: ReportRoutesRequest): Promise<ReportRoutesResponse> {
-  const { view, lazyRoutes } = broker
+  const { view, routes } = broker
   broker.checkServing()
   await view.waitForVersion(request.metadataVersion - 1, { timeoutMs: WAIT_MS })
-  if (request.awaitsStopped) await lazyRoutes.present?.awaitStopped(WAIT_MS, request.name)
+  if (request.awaitsStopped) await routes.awaitStopped(WAIT_MS, request.name)
   const names = request.name === '' ? [...view.image.routes.keys()] : [request.name]
   return {
     coordinated: names.flatMap((name) => coordinatedRoute(broker, name) ?? []),
-    errors: names.flatMap((name) => lazyRoutes.present?.errorsOf(name) ?? []),
-    warnings: names.flatMap((name) => lazyRoutes.present?.warningsOf(name).map((message) => ({ name, message })) ?? []),
+    errors: names.flatMap((name) => routes.errorsOf(name)),
+    warnings: names.flatMap((name) => routes.warningsOf(name).map((message) => ({ name, message }))),
   }
 }
 

@@ -28,7 +28,6 @@ export async function purgeCompletely(
   const { router, view } = broker
   const { topicId } = await findQueue(context, broker, { topic, group }, permissionsOf({ topic, group }))
   checkAllNodesSupport(view.image, 'sqs')
-  await broker.lazySchedules.load()
   const { waiting = 0, due = 0 } = (await countDelayedRecords(context, broker, { topic })).topics[0] ?? {}
   const cancelsDelayed = waiting + due > 0 && !(await hasOtherReaders(broker, { topic, group }, topicId))
   if (cancelsDelayed) context.access.check('delete', 'topic', topic)

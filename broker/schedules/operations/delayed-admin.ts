@@ -11,7 +11,6 @@ import { isoOf } from '../../../protocol/text/times.ts'
 import type { AclOperation, Permission } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
-import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { checkDelayedAdminSupported } from '../delay-feature.ts'
@@ -34,7 +33,7 @@ import { cancelInShard, listInShard, type ShardCancellation } from '../shard-que
 import { topicOf } from './delayed-records.ts'
 
 export type DelayedAdminDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'view'> & {
-  readonly lazySchedules: LazyCoordinator<Schedules>
+  readonly schedules: Schedules
 }
 
 const PAGE_RECORDS_DEFAULT = 100
@@ -51,7 +50,7 @@ export async function countDelayedRecords(
     topic === '' ? { permissions: [], topicId: undefined } : await authorized(context, broker, 'describe', topic)
   const responses = await Promise.all(
     (await shardsOf(broker, onlyShard)).map((shard) =>
-      broker.lazySchedules.loaded.atShard(context, shard, {
+      broker.schedules.atShard(context, shard, {
         kind: 'read',
         permissions,
         local: (localShard) => ({ topics: countsIn(broker, localShard, topicId) }),
@@ -80,7 +79,7 @@ export async function listDelayedRecords(
   const query = { topicId, filter: checkedFilter(request.filter), cursor: request.cursor === '' ? undefined : parseId(request.cursor) }
   const pages = await Promise.all(
     (await shardsOf(broker, request.shard)).map((shard) =>
-      broker.lazySchedules.loaded.atShard(context, shard, {
+      broker.schedules.atShard(context, shard, {
         kind: 'read',
         permissions,
         local: (localShard) => listInShard(localShard, { ...query, shard }, limit),
@@ -114,7 +113,7 @@ export async function cancelDelayedRecords(
     const shardIds = ids.filter((id) => id.shard === shard)
     if (shard < (cursor?.shard ?? 0) || (ids.length > 0 && shardIds.length === 0)) continue
     const query = { shard, topicId, filter, cursor: cursor?.shard === shard ? cursor : undefined }
-    const step = await broker.lazySchedules.loaded
+    const step = await broker.schedules
       .atShard<ShardCancellation>(context, shard, {
         kind: request.dryRun ? 'read' : 'idempotent',
         permissions,
@@ -165,7 +164,7 @@ async function authorized(
 
 async function shardsOf(broker: DelayedAdminDeps, onlyShard: number | undefined): Promise<number[]> {
   checkDelayedAdminSupported(broker.view.image)
-  const count = await broker.lazySchedules.loaded.shardCount()
+  const count = await broker.schedules.shardCount()
   if (onlyShard === undefined) return Array.from({ length: count }, (_, shard) => shard)
   if (onlyShard >= count) throw invalidRequest(`${SCHEDULED_TOPIC} has no partition ${onlyShard}`)
   return [onlyShard]

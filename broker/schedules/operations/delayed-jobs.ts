@@ -9,7 +9,6 @@ export async function countDelayedJobs(
   broker: DelayedAdminDeps & Pick<PartitionServices, 'connectionBudget'>,
   { topic, purpose }: ManagedQueue,
 ): Promise<number> {
-  await broker.lazySchedules.load()
   const { waiting = 0, due = 0 } = (await countDelayedRecords(nodeContext(broker, purpose), broker, { topic })).topics[0] ?? {}
   return waiting + due
 }

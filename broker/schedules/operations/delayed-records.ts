@@ -5,7 +5,6 @@ import { DELAY_MAX_MS, DELAYED_RECORDS_MAX, delayTooLongError } from '../../../p
 import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { AccessServices } from '../../access/services.ts'
-import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { refusalOf } from '../../records/new-records.ts'
@@ -16,7 +15,7 @@ import type { WaitingRecord } from '../waiting-record.ts'
 
 export type DelayedRecordsDeps = Pick<AccessServices, 'catchUp' | 'checkServing' | 'quotas' | 'time'> &
   SchemaCheckDeps & {
-    readonly lazySchedules: LazyCoordinator<Schedules>
+    readonly schedules: Schedules
   }
 
 /** A record with its due time: a delay from now, or a time in milliseconds since 1970. */
@@ -52,7 +51,7 @@ export async function delayRecords(context: RequestContext, broker: DelayedRecor
   const topic = await topicOf(broker, request)
   if (!context.isForwarded) await checkSchemas(broker, topic, records)
   await broker.time.whenKnown()
-  const schedules = broker.lazySchedules.loaded
+  const { schedules } = broker
   broker.time.checkDecided()
   const nowMs = schedules.nowMs() + broker.time.lagMaxMs
   const timed = records.map(({ due, originalDelayMs, ...sent }) => {

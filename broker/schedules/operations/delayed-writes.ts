@@ -14,7 +14,6 @@ export async function writeDelayed(
   topic: TopicMetadata,
   records: readonly NewRecord[],
 ): Promise<WrittenRecord[]> {
-  await broker.lazySchedules.load()
   const results: WrittenRecord[] = []
   for (let from = 0; from < records.length; from += DELAYED_RECORDS_MAX) {
     const part = records.slice(from, from + DELAYED_RECORDS_MAX)

@@ -2,11 +2,11 @@
 import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { scheduleNameProblem } from '../../../protocol/naming/names.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { checkSchemas, type SchemaCheckDeps } from '../../records/schema-check.ts'
 import { checkUnambiguous } from '../cron-ambiguity.ts'
+import { nextRun } from '../cron.ts'
 import { recordOf, type ScheduleChange, type ScheduleDefinition, type ScheduleDescription } from '../recurring.ts'
 import { authorizeChange, redacted } from '../schedule-access.ts'
 import type { Schedules } from '../schedules.ts'
@@ -14,7 +14,7 @@ import { checkRecord, topicOf } from './delayed-records.ts'
 
 export type ScheduleOperationDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'time'> &
   SchemaCheckDeps & {
-    readonly lazySchedules: LazyCoordinator<Schedules>
+    readonly schedules: Schedules
   }
 
 const CRON_LENGTH_MAX = 1000
@@ -31,7 +31,7 @@ export async function changeSchedule(
 ): Promise<ScheduleDescription | undefined> {
   broker.checkServing()
   const { access, isForwarded } = context
-  const schedules = broker.lazySchedules.loaded
+  const { schedules } = broker
   const change = request.kind === 'create' ? { ...request, definition: await validated(context, broker, request.definition) } : request
   // Normally the leader of the schedule's shard authorizes the change. During a rolling upgrade, authorize it here too, because an older
   // leader trusts the node that forwards the request.
@@ -50,7 +50,7 @@ export async function listSchedules(
   broker: ScheduleOperationDeps,
 ): Promise<readonly ScheduleDescription[]> {
   broker.checkServing()
-  const all = await broker.lazySchedules.loaded.list(isForwarded)
+  const all = await broker.schedules.list(isForwarded)
   return all
     .filter(({ topic }) => access.allows('describe', 'topic', topic))
     .map((schedule) => redacted(access, schedule))
@@ -71,7 +71,6 @@ export async function previewSchedule(
   checkCron(cron)
   checkUnambiguous({ cron, zone })
   if (allowMissingTopic !== true) await topicOf(broker, { topic, topicId: undefined })
-  const { nextRun } = await import('../cron.ts')
   const times: number[] = []
   let next = nextRun(cron, zone || 'UTC', broker.time.atMost())
   for (; next !== undefined && times.length < PREVIEW_RUNS_MAX; next = nextRun(cron, zone || 'UTC', next)) times.push(next)

@@ -16,7 +16,7 @@ export interface RemoteRegistry {
 
 export interface RegistryDeps extends AccessServices {
   readonly router: Router<RemoteRegistry>
-  readonly lazyRegistry: { load(): Promise<Registry> }
+  readonly registry: Registry
 }
 
 /** Rejects if the caller is not authorized or the registry is unavailable. Other errors are responses. */
@@ -52,7 +52,7 @@ async function route(caller: Caller, broker: RegistryDeps, matched: MatchedReque
       'notPermitted',
       `The registry needs the topic name ${SCHEMAS_TOPIC}, which an application's topic has; delete that topic`,
     )
-  const registry = await broker.lazyRegistry.load()
+  const { registry } = broker
   // Repeating the deletion of `latest` would delete another version.
   const kind = action === undefined ? 'read' : request.method === 'DELETE' ? 'write' : 'idempotent'
   if (!view.image.topics.has(SCHEMAS_TOPIC))

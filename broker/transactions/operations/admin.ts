@@ -10,7 +10,6 @@ import { TRANSACTION_STATES } from '../../../protocol/transactions/states.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import { audited } from '../../access/audit/audited.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { checkCount, checkLength, checkRange, invalidRequest } from '../../limits/request-checks.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { type Caller, type Router, THIS_NODE } from '../../records/router.ts'
@@ -31,7 +30,7 @@ import { checkPageRequest, collectPage, type Page, PAGE_ROWS_MAX, type PageReque
 
 export type TransactionAdminDeps = Pick<PartitionServices, 'catchUp' | 'checkServing' | 'config' | 'partitions' | 'time' | 'view'> & {
   readonly router: Router<RemoteTransactionAdmin>
-  readonly lazyTransactions: LazyCoordinator<Transactions>
+  readonly transactions: Transactions
 }
 
 export interface RemoteTransactionAdmin {
@@ -244,7 +243,7 @@ async function isUsed({ catchUp, view }: TransactionAdminDeps): Promise<boolean>
 }
 
 async function loadIfUsed(broker: TransactionAdminDeps): Promise<Transactions | undefined> {
-  return (await isUsed(broker)) ? broker.lazyTransactions.load() : undefined
+  return (await isUsed(broker)) ? broker.transactions : undefined
 }
 
 /** The producers in a partition of `__transaction_state`. Throws unless this node has loaded it. */

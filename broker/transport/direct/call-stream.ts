@@ -3,27 +3,19 @@ import { setMaxListeners } from 'node:events'
 import { toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { StreamedCall, StreamedResult } from '../../../protocol/gen/tidemark/v1/log.ts'
-import { Lazy } from '../../../runtime/lazy.ts'
 import { decodeCaller, unauthenticatedAccess } from '../../access/forwarded-caller.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { METHODS } from '../../api/methods.ts'
 import type { Broker } from '../../broker.ts'
-import type { UnaryMethod } from '../grpc/calls.ts'
-import { type LazyServiceName, type LoadedService, loadLazyService } from '../grpc/lazy-handlers.ts'
+import { type MethodName, runMethod } from '../../records/method.ts'
+import { CODECS } from '../grpc/codecs.ts'
 import { LongPollStream } from '../grpc/long-poll-stream.ts'
+import { STREAMED_NODE_METHODS } from '../grpc/node-call-streams.ts'
 import { decodeRequest } from '../grpc/requests.ts'
 import type { StreamCall } from '../stream-call.ts'
 
-/** The service and the method name of each path that a stream can carry. */
-const METHODS: ReadonlyMap<string, readonly [LazyServiceName, string]> = new Map([
-  ['/tidemark.v1.Transactions/EndTransaction', ['Transactions', 'endTransaction']],
-  ['/tidemark.v1.Jobs/DescribeJobs', ['Jobs', 'describeJobs']],
-])
-
-/** The same for the stream of another node. */
-const NODE_METHODS: typeof METHODS = new Map([
-  ['/tidemark.v1.QueueCoordinator/Decide', ['QueueCoordinator', 'decide']],
-  ['/tidemark.v1.Jobs/DescribeJobs', ['Jobs', 'describeJobs']],
-])
+/** The methods that the stream of a client can carry. */
+const CLIENT_METHODS: readonly MethodName[] = ['Transactions/EndTransaction', 'Jobs/DescribeJobs']
 
 const EMPTY = Buffer.alloc(0)
 
@@ -35,21 +27,14 @@ export const CALL_STREAM = {
 
 /** `isFromNode` requires that the peer was authenticated as a node, because its calls then name their own callers. */
 export function serveCalls(broker: Broker, stream: StreamCall<StreamedCall, StreamedResult>, isFromNode = false): void {
-  const services = new Map<string, Lazy<LoadedService>>()
   // Each pending long poll listens for the end of the connection.
   setMaxListeners(0, stream.context.signal)
   const invoke = async (context: RequestContext, { path, request, caller = '' }: StreamedCall): Promise<Buffer> => {
     if (path === '') return EMPTY
-    const [serviceName, name = ''] = (isFromNode ? NODE_METHODS : METHODS).get(path) ?? []
-    if (serviceName === undefined)
-      throw new TidemarkError('UNSUPPORTED', `a call stream cannot carry ${JSON.stringify(path.slice(0, 200))}`)
-    const service = services.get(serviceName) ?? new Lazy(() => loadLazyService(broker, serviceName))
-    services.set(serviceName, service)
-    const { definition, implementation } = await service.load()
-    const codec = definition[name] as (typeof definition)[string]
-    const method = implementation[name] as UnaryMethod<unknown, unknown>
+    const name = (isFromNode ? STREAMED_NODE_METHODS : CLIENT_METHODS).find((one) => CODECS[one].path === path)
+    if (name === undefined) throw new TidemarkError('UNSUPPORTED', `a call stream cannot carry ${JSON.stringify(path.slice(0, 200))}`)
     const callContext = isFromNode ? await forwardedContext(broker, context, caller) : context
-    return codec.responseSerialize(await method.invoke(callContext, decodeRequest(codec, request)))
+    return CODECS[name].responseSerialize(await runMethod(METHODS[name], callContext, broker, decodeRequest(CODECS[name], request)))
   }
   new LongPollStream(broker, stream, (context, _broker, _memory, call, { respond }) => {
     const { correlationId } = call

@@ -7,6 +7,7 @@
  */
 import type net from 'node:net'
 import type * as grpc from '@grpc/grpc-js'
+import { QueuesService } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { otherClusterError } from '../../../protocol/grpc/cluster-id.ts'
 import { DIRECT_PREFACE, type DirectMethod, EMPTY_MESSAGE, errorFrame, messageFrame } from '../../../protocol/grpc/direct-stream.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
@@ -20,9 +21,10 @@ import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { FrameReservations } from '../frame-reservations.ts'
 import { FetchStream } from '../grpc/services/fetch-calls.ts'
-import { loadLazyService } from '../grpc/lazy-handlers.ts'
 import { ProduceStream } from '../grpc/services/produce-calls.ts'
 import { decodeRequest, notFromNode } from '../grpc/requests.ts'
+import { serveWork } from '../grpc/services/work-calls.ts'
+import { REPLICA_FETCH, serveFollower } from '../grpc/services/replica-calls.ts'
 import { peerOf } from '../port.ts'
 import type { ReceiveBudget } from '../receive-budget.ts'
 import { receiveTimeoutMs, STALL_MS } from '../receive-timeouts.ts'
@@ -37,10 +39,11 @@ type Method<Request, Response> = Pick<grpc.MethodDefinition<Request, Response>, 
 
 type Serve = (broker: Broker, connection: DirectConnection) => void
 
-/** The streams that clients may open, except `WorkStream`, whose code is loaded on demand. */
-const OPEN: Readonly<Record<Exclude<DirectMethod, 'NodeCallStream' | 'ReplicaStream' | 'WorkStream'>, Serve>> = {
+/** The streams that clients may open. */
+const OPEN: Readonly<Record<Exclude<DirectMethod, 'NodeCallStream' | 'ReplicaStream'>, Serve>> = {
   ProduceStream: (broker, connection) => new ProduceStream(broker, connection.callOf(logService.produceStream)).start(),
   FetchStream: (broker, connection) => new FetchStream(broker, connection.callOf(logService.fetchStream)).start(),
+  WorkStream: (broker, connection) => serveWork(broker, connection.callOf(QueuesService.workStream)),
   CallStream: (broker, connection) => serveCalls(broker, connection.callOf(CALL_STREAM)),
 }
 
@@ -130,53 +133,33 @@ export class DirectConnection {
     const opening = decodeRequest({ path: 'OpenStream', requestDeserialize: (encoded) => OpenStream.decode(encoded) }, bytes)
     const mismatch = otherClusterError(opening.clusterId, this.#broker.view.image.clusterId)
     if (mismatch !== undefined) throw mismatch
+    const { guard } = this.#broker
     if (opening.method === 'ReplicaStream') {
-      this.#beginLater(opening, this.#admitFollower(opening))
+      // The same rules apply as to the node's gRPC calls.
+      if (guard?.control.isEnforced === true && !guard.isNode(opening.nodeProof)) throw notFromNode(opening.method)
+      this.#isFollower = true
+      this.#begin(opening, NODE_ACCESS, (broker) => serveFollower(broker, this.callOf(REPLICA_FETCH)))
       return
     }
     if (opening.method === 'NodeCallStream') {
       // The proof is required even if ACLs are not enforced, as it is for the caller header of a gRPC call.
-      if (this.#broker.guard?.isNode(opening.nodeProof) === false) throw notFromNode(opening.method)
+      if (guard?.isNode(opening.nodeProof) === false) throw notFromNode(opening.method)
       this.#begin(opening, NODE_ACCESS, (broker) => serveCalls(broker, this.callOf(CALL_STREAM), true))
-      return
-    }
-    if (opening.method === 'WorkStream') {
-      this.#beginLater(opening, this.#admitWorker(opening))
       return
     }
     if (!Object.hasOwn(OPEN, opening.method))
       throw new TidemarkError('UNSUPPORTED', `unknown direct stream method ${JSON.stringify(opening.method)}`)
     const serve = OPEN[opening.method as keyof typeof OPEN]
-    const admitted = this.#broker.guard?.admit(this.#peer, opening.authorization || undefined)
+    const admitted = guard?.admit(this.#peer, opening.authorization || undefined)
     if (admitted === undefined) this.#begin(opening, FULL_ACCESS, serve)
-    else
-      this.#beginLater(
-        opening,
-        admitted.then((access) => [access, serve]),
-      )
+    else this.#beginLater(opening, admitted, serve)
   }
 
-  /** Authenticates another node by the same rules as its gRPC calls. A single node never loads the code that serves followers. */
-  async #admitFollower({ nodeProof }: OpenStream): Promise<readonly [Access, Serve]> {
-    const { guard } = this.#broker
-    if (guard?.control.isEnforced === true && !guard.isNode(nodeProof)) throw notFromNode('ReplicaStream')
-    const { REPLICA_FETCH, serveFollower } = await import('../grpc/services/replica-calls.ts')
-    this.#isFollower = true
-    return [NODE_ACCESS, (broker) => serveFollower(broker, this.callOf(REPLICA_FETCH))]
-  }
-
-  async #admitWorker({ authorization }: OpenStream): Promise<readonly [Access, Serve]> {
-    const access = (await this.#broker.guard?.admit(this.#peer, authorization || undefined)) ?? FULL_ACCESS
-    const { definition, streams } = await loadLazyService(this.#broker, 'Queues')
-    const call = (): StreamCall<unknown, unknown> => this.callOf(definition.workStream as Method<unknown, unknown>)
-    return [access, () => streams?.workStream?.(call() as StreamCall<never, never>)]
-  }
-
-  #beginLater(opening: OpenStream, admitted: Promise<readonly [Access, Serve]>): void {
+  #beginLater(opening: OpenStream, admitted: Promise<Access>, serve: Serve): void {
     // The peer may have pipelined requests. Do not read them until it is authenticated.
     this.#setReading(false)
     admitted
-      .then(([access, serve]) => {
+      .then((access) => {
         if (this.#socket.destroyed) return
         this.#begin(opening, access, serve)
         this.#setReading(true)

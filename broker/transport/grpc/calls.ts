@@ -1,5 +1,5 @@
 /** Adapts grpc-js calls to operations: builds the request context, and turns async functions into unary handlers. */
-import type * as grpc from '@grpc/grpc-js'
+import * as grpc from '@grpc/grpc-js'
 import { CALLER_HEADER, FORWARDED_HEADER, VERSION_TRAILER } from '../../../protocol/grpc/forwarding.ts'
 import { serverStreamOf } from '../../../protocol/grpc/grpc-inside.ts'
 import type { Access } from '../../access/access.ts'
@@ -8,7 +8,6 @@ import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import type { ByteBudget } from '../../limits/backpressure.ts'
 import { accessOfCall } from './call-access.ts'
-import { grpcJs } from './grpc-js.ts'
 import { statusOf } from './status.ts'
 
 /** The header that holds the index of the listener that received the call. The server adds it if the node has several listeners. */
@@ -131,38 +130,7 @@ export function unary<Request, Response>(
 }
 
 function versionTrailer(version: number): grpc.Metadata {
-  const metadata = new (grpcJs().Metadata)()
+  const metadata = new grpc.Metadata()
   metadata.set(VERSION_TRAILER, String(version))
   return metadata
-}
-
-export type Operation<Request, Result> = (context: RequestContext, broker: Broker, request: Request) => Promise<Result>
-
-/** Handles one decoded request of a unary method, whichever transport has carried it. */
-export type Invoke<Request, Response> = (context: RequestContext, request: Request) => Promise<Response>
-
-/**
- * The grpc-js handler of a unary method. It also has an `invoke` function, which the HTTP transport calls to run the method without gRPC.
- */
-export type UnaryMethod<Request, Response> = grpc.handleUnaryCall<Request, Response> & { readonly invoke: Invoke<Request, Response> }
-
-/** Returns a function that creates a unary method from a request decoder, an operation and a result encoder. */
-export function handlersFor(broker: Broker) {
-  return <Message, Request, Result, Response>(
-    decode: (message: Message) => Request,
-    operation: Operation<Request, Result>,
-    encode: (result: Result, message: Message) => Response,
-    version?: () => number,
-  ): UnaryMethod<Message, Response> => {
-    const invoke: Invoke<Message, Response> = async (context, message) => encode(await operation(context, broker, decode(message)), message)
-    return Object.assign(
-      unary<Message, Response>(async (message, call) => invoke(new GrpcContext(call, broker), message), version),
-      { invoke },
-    )
-  }
-}
-
-/** The identity function, for messages that an operation takes or returns unchanged. */
-export function same<Value>(value: Value): Value {
-  return value
 }

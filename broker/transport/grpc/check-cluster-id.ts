@@ -1,13 +1,12 @@
 /** Refuses the calls of a client that has connected to another cluster. It precedes authentication, which would hide the cause. */
-import type * as grpc from '@grpc/grpc-js'
+import * as grpc from '@grpc/grpc-js'
 import { CLUSTER_ID_HEADER, otherClusterError } from '../../../protocol/grpc/cluster-id.ts'
-import { grpcJs } from './grpc-js.ts'
 import { statusOf, stillStarting } from './status.ts'
 
 /** `clusterId` returns undefined while the node is starting. */
 export function checkClusterId(clusterId: () => string | undefined): grpc.ServerInterceptor {
   return (_method, call) =>
-    new (grpcJs().ServerInterceptingCall)(call, {
+    new grpc.ServerInterceptingCall(call, {
       start: (next) =>
         next({
           onReceiveMetadata: (metadata, pass) => {

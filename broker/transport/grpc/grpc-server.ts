@@ -1,7 +1,7 @@
 /** Creates the gRPC server and sets all its limits. It does not listen itself: `port.ts` passes connections to it. */
 import type http2 from 'node:http2'
 import type net from 'node:net'
-import type * as grpc from '@grpc/grpc-js'
+import * as grpc from '@grpc/grpc-js'
 import { NEVER_MS, watchConnection } from '../../../protocol/grpc/connection-watch.ts'
 import { http2OptionsOf, http2ServersOf } from '../../../protocol/grpc/grpc-inside.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
@@ -10,7 +10,6 @@ import type { Limits } from '../../config/node-config.ts'
 import { TimeSlices } from '../../limits/time-slices.ts'
 import type { BudgetRuntime } from '../receive-budget.ts'
 import { ARRIVED_AT_HEADER } from './calls.ts'
-import { grpcJs } from './grpc-js.ts'
 import { boundRequestMemory } from './request-memory.ts'
 import { refuseUndecodable } from './requests.ts'
 import { sendWithoutCopy } from './zero-copy-responses.ts'
@@ -39,7 +38,7 @@ export function createGrpcServer(
   portCount: number,
   admission: readonly grpc.ServerInterceptor[] = [],
 ): GrpcServer {
-  const server = new (grpcJs().Server)({
+  const server = new grpc.Server({
     'grpc.max_receive_message_length': limits.requestBytesMax,
     // No limit here: `limits.fetch_bytes` already bounds the responses, and a single batch may exceed it.
     'grpc.max_send_message_length': -1,
@@ -55,7 +54,7 @@ export function createGrpcServer(
     interceptors: [sendWithoutCopy, boundRequestMemory(limits, runtime), ...admission, refuseUndecodable],
   })
   widenStreamWindow(server, limits.flowControlWindowBytes)
-  const injectors = Array.from({ length: portCount }, () => server.createConnectionInjector(grpcJs().ServerCredentials.createInsecure()))
+  const injectors = Array.from({ length: portCount }, () => server.createConnectionInjector(grpc.ServerCredentials.createInsecure()))
   widenSessionWindow(server, limits.flowControlWindowBytes)
   admitCalls(server, new TimeSlices(runtime, ADMISSION_SLICE_MS))
   if (portCount > 1) addListenerHeader(server)

@@ -12,7 +12,10 @@ import { CHANNEL_OPTIONS, watchRulesOf } from '../../../protocol/grpc/grpc-dial.
 import { untilAborted } from '../../../protocol/retry.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
 import type { NodeCredentials } from '../../partitions/replication/direct-stream.ts'
+import type { MethodName } from '../../records/method.ts'
 import type { Hop } from '../../records/remote-node.ts'
+
+export const STREAMED_NODE_METHODS: readonly MethodName[] = ['QueueCoordinator/Decide', 'Jobs/DescribeJobs']
 
 /** The minimum time between two attempts to open the same stream. */
 const REOPEN_MS = 5000

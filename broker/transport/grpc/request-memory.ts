@@ -11,7 +11,7 @@ import { requestTooLarge } from '../../../protocol/grpc/request-bounds.ts'
 import type { Limits } from '../../config/node-config.ts'
 import { type ContentEncoding, decompress } from '../decompress.ts'
 import { type BudgetRuntime, ReceiveBudget, ReceiveShare } from '../receive-budget.ts'
-import { INTER_NODE_CALLS, requestBytesMaxOf } from './requests.ts'
+import { isForNodes, requestBytesMaxOf } from './requests.ts'
 import { statusOf } from './status.ts'
 
 const FRAME_HEADER_BYTES = 5
@@ -26,7 +26,7 @@ export function boundRequestMemory(limits: Limits, runtime: BudgetRuntime): grpc
   let hasWarned = false
   return ({ path, requestStream }, call) => {
     // Inter-node calls are exempt from the budget, so that load from clients cannot stop replication or the controllers' quorum.
-    if (INTER_NODE_CALLS.test(path)) return call as grpc.ServerInterceptingCall
+    if (isForNodes(path)) return call as grpc.ServerInterceptingCall
     const inside = receivingCallInternals(call)
     if (inside !== undefined) {
       const bytesMax = Math.min(requestBytesMaxOf(path), limits.requestBytesMax)

@@ -3,12 +3,12 @@
  * return a proper error code and detail instead, `decodable` makes a service's decoders return the error instead of throwing it, and
  * `refuseUndecodable` sends that error before any handler runs.
  */
-import type * as grpc from '@grpc/grpc-js'
+import * as grpc from '@grpc/grpc-js'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { NODE_SERVICES } from '../../../protocol/gen/node-services.ts'
+import { CLIENT_SERVICES } from '../../../protocol/gen/client-services.ts'
 import { checkRequestBounds, PLAIN_REQUEST_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX } from '../../../protocol/grpc/request-bounds.ts'
 import { thrownMessage } from '../../../runtime/identity.ts'
-import { grpcJs } from './grpc-js.ts'
+import { PATH_PREFIX } from './codecs.ts'
 import { statusOf } from './status.ts'
 
 /**
@@ -28,8 +28,10 @@ const CARRY_DATA: ReadonlySet<string> = new Set([
 /** Calls that need no credentials: authentication, health checks and reflection. */
 export const UNAUTHENTICATED_CALLS: RegExp = /^\/(?:grpc\.(?:health|reflection)\.|tidemark\.v1\.Access\/Authenticate$)/
 
-/** Calls that only other nodes make. */
-export const INTER_NODE_CALLS: RegExp = new RegExp(`^/tidemark\\.v1\\.(?:${Object.keys(NODE_SERVICES).join('|')})/`)
+/** Whether only other nodes may call the method at `path`. */
+export function isForNodes(path: string): boolean {
+  return path.startsWith(PATH_PREFIX) && !Object.hasOwn(CLIENT_SERVICES, path.slice(PATH_PREFIX.length, path.lastIndexOf('/')))
+}
 
 /** The size limit of a method's requests. Infinity if only `limits.request_bytes` applies. */
 export function requestBytesMaxOf(path: string): number {
@@ -82,7 +84,7 @@ function refusalOf(error: unknown, path: string): TidemarkError {
 }
 
 export const refuseUndecodable: grpc.ServerInterceptor = (_method, call) =>
-  new (grpcJs().ServerInterceptingCall)(call, {
+  new grpc.ServerInterceptingCall(call, {
     start: (next) =>
       next({
         onReceiveMessage: (message, pass) => {

@@ -1,15 +1,14 @@
 /** Converts call-level errors to gRPC statuses. The machine-readable details are in a binary trailer. */
 import type { Duplex } from 'node:stream'
-import type * as grpc from '@grpc/grpc-js'
+import * as grpc from '@grpc/grpc-js'
 import { ERROR_TRAILER, encodeErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { ERRORS, TidemarkError } from '../../../protocol/errors.ts'
 import { OUTCOME_TRAILER } from '../../../protocol/grpc/forwarding.ts'
-import { grpcJs } from './grpc-js.ts'
 
 /** The status with which a failed call ends. */
 export function statusOf(error: unknown): grpc.StatusObject {
   const known = TidemarkError.from(error)
-  const metadata = new (grpcJs().Metadata)()
+  const metadata = new grpc.Metadata()
   metadata.set(ERROR_TRAILER, encodeErrorDetail(known))
   if (known.outcome !== undefined) metadata.set(OUTCOME_TRAILER, known.outcome)
   return { code: ERRORS[known.code].grpc, details: `${known.code}: ${known.message}`, metadata }

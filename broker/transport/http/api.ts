@@ -1,28 +1,32 @@
 /**
- * Routes all HTTP requests except health checks and metrics. Loaded on the first such request.
+ * Routes all HTTP requests except health checks and metrics.
  *
  * This does not use a web framework: there are a dozen routes with at most one path parameter each, and request bodies must be read under the node's
  * memory budget, which rules out a framework's body parsing.
  */
 import { ApiDescriptors } from '../../../protocol/grpc/api-descriptors.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { Lazy } from '../../../runtime/lazy.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import { stillStarting } from '../grpc/status.ts'
+import { handleSqs } from '../sqs/api.ts'
 import { ConnectCalls } from './connect-calls.ts'
 import { Console } from './console.ts'
 import { deferEvents, wantsEvents } from './event-stream.ts'
 import { accessOf, checkForwarding, contextOf, type Exchange, isRegistryRequest, pathOf, replyError, replyJson } from './exchange.ts'
 import type { HttpNode } from './http-node.ts'
 import { cancel, result, retryFailed, runNow, status } from './job-status.ts'
+import { addJobs } from './job-writes.ts'
 import { NodeGateway } from './node-gateway.ts'
+import { openApi } from './openapi.ts'
 import { handleOrigin } from './origins.ts'
 import { receive, settle } from './queue-jobs.ts'
 import { readRecords } from './record-reads.ts'
 import { writeRecords } from './record-writes.ts'
 import { type BodyExchange, BodyMemory, contentType, RequestBody } from './request-body.ts'
+import { handleRegistry } from './schema-registry.ts'
+import { transact } from './transactions.ts'
 
 interface Route {
   readonly method: string
@@ -36,7 +40,7 @@ const TOPIC = '{topic}'
 export const ROUTES: readonly Route[] = [
   { method: 'GET', path: '/topics/{topic}/records', handle: readRecords },
   { method: 'POST', path: '/topics/{topic}/records', handle: writeRecords },
-  { method: 'POST', path: '/queues/{topic}/add', handle: async (...request) => (await import('./job-writes.ts')).addJobs(...request) },
+  { method: 'POST', path: '/queues/{topic}/add', handle: addJobs },
   { method: 'POST', path: '/queues/{topic}/receive', handle: receive },
   { method: 'POST', path: '/queues/{topic}/ack', handle: settle('ack') },
   { method: 'POST', path: '/queues/{topic}/retry', handle: settle('retry') },
@@ -48,11 +52,7 @@ export const ROUTES: readonly Route[] = [
   { method: 'POST', path: '/queues/{topic}/cancel', handle: cancel },
   { method: 'POST', path: '/queues/{topic}/retry-job', handle: retryFailed },
   { method: 'POST', path: '/queues/{topic}/run-now', handle: runNow },
-  {
-    method: 'POST',
-    path: '/transactions',
-    handle: async (exchange, broker, context) => (await import('./transactions.ts')).transact(exchange, broker, context),
-  },
+  { method: 'POST', path: '/transactions', handle: transact },
 ]
 
 /**
@@ -64,8 +64,6 @@ const NODE_PREFIX = /^\/nodes\/(\d{1,10})(\/(?!nodes\/).*)$/
 export class Api {
   readonly #node: HttpNode
   readonly #descriptors = new ApiDescriptors()
-  readonly #sqs = new Lazy(() => import('../sqs/api.ts'))
-  readonly #registry = new Lazy(() => import('./schema-registry.ts'))
   readonly #bodyMemoryOf = ({ config, runtime }: Broker): BodyMemory => (this.#bodyMemory ??= new BodyMemory(config.limits, runtime))
   #bodyMemory: BodyMemory | undefined
   #calls: ConnectCalls | undefined
@@ -96,13 +94,12 @@ export class Api {
 
   async #route(exchange: Exchange): Promise<void> {
     const broker = this.#node.broker()
-    if (isAwsRequest(exchange.request)) return (await this.#sqs.load()).handleSqs(exchange, broker, this.#bodyMemoryOf)
+    if (isAwsRequest(exchange.request)) return handleSqs(exchange, broker, this.#bodyMemoryOf)
     if (broker === undefined) throw stillStarting()
     if (await handleOrigin(exchange, broker)) return
     const { request } = exchange
     const path = pathOf(request)
     if (path === '/openapi.json' && request.method === 'GET') {
-      const { openApi } = await import('./openapi.ts')
       replyJson(exchange, 200, openApi(this.#descriptors, broker.status.version))
       return
     }
@@ -127,7 +124,7 @@ export class Api {
       await this.#calls.handle(exchange)
       return
     }
-    if (isRegistryRequest(request)) return (await this.#registry.load()).handleRegistry(exchange, broker)
+    if (isRegistryRequest(request)) return handleRegistry(exchange, broker)
     if (await this.#handleConsole(exchange, broker)) return
     const { route, name } = routeOf(request.method, path)
     checkForwarding(broker)

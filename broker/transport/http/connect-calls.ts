@@ -8,25 +8,21 @@ import { encodeErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { ERRORS, TidemarkError } from '../../../protocol/errors.ts'
 import { type CallMessages, messagesOf } from '../../../protocol/json/json-messages.ts'
 import { PLAIN_REQUEST_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX } from '../../../protocol/grpc/request-bounds.ts'
-import { invariant } from '../../../runtime/invariant.ts'
-import { Lazy } from '../../../runtime/lazy.ts'
 import type { Access } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import { GRPC_PERMISSIONS } from '../../access/required-permissions.ts'
+import { GRPC_PERMISSIONS, METHODS } from '../../api/methods.ts'
 import type { Broker } from '../../broker.ts'
-import { clientIdOf, type UnaryMethod } from '../grpc/calls.ts'
-import type { LoadedService } from '../grpc/lazy-handlers.ts'
-import { methodOf } from '../grpc/lazy-service.ts'
+import { type MethodName, runMethod } from '../../records/method.ts'
+import { clientIdOf } from '../grpc/calls.ts'
+import { CODECS, PATH_PREFIX } from '../grpc/codecs.ts'
 import { decodeRequest } from '../grpc/requests.ts'
-import { loadService } from '../grpc/services.ts'
-import { httpMethods } from './connect-methods.ts'
+import { HTTP_METHODS } from './connect-methods.ts'
 import { checkSelections } from './empty-selections.ts'
 import { accessOf, contextOf, type Exchange, pathOf, reply, replyJson, setErrorHeaders } from './exchange.ts'
 import { parseJson } from './json.ts'
 import { type BodyExchange, contentType, unsupportedContentType } from './request-body.ts'
 import { connectStatusOf, errorBody } from './status.ts'
 
-const PREFIX = '/tidemark.v1.'
 const AUTHENTICATE = 'Access/Authenticate'
 
 /** Whether clients may call the method `name`, such as `Cluster/DescribeTopics`. */
@@ -37,14 +33,10 @@ export function isForClients(name: string): boolean {
 export class ConnectCalls {
   readonly #broker: Broker
   readonly #descriptors: ApiDescriptors
-  readonly #overrides: Readonly<Record<string, unknown>>
-  /** The lazily loaded gRPC services, by full service name. */
-  readonly #services = new Map<string, Lazy<LoadedService>>()
 
   constructor(broker: Broker, descriptors: ApiDescriptors) {
     this.#broker = broker
     this.#descriptors = descriptors
-    this.#overrides = httpMethods(broker)
   }
 
   async handle(exchange: BodyExchange): Promise<void> {
@@ -59,14 +51,14 @@ export class ConnectCalls {
     const { request } = exchange
     const path = pathOf(request)
     const messages = this.#messagesOf(path)
-    const access = path === `${PREFIX}${AUTHENTICATE}` ? this.#broker.accessOf(exchange.peer) : await accessOf(this.#broker, exchange)
+    const access = path === `${PATH_PREFIX}${AUTHENTICATE}` ? this.#broker.accessOf(exchange.peer) : await accessOf(this.#broker, exchange)
     const isJson = isJsonCall(request)
     const body = await exchange.body.read(bytesMaxOf(path, this.#broker.config.limits.requestBytesMax))
     const json = isJson ? parseJson(body) : undefined
     const bytes = isJson ? messages.encodeRequest(json) : body
-    if (isJson) checkSelections(path.slice(PREFIX.length), json)
+    if (isJson) checkSelections(path.slice(PATH_PREFIX.length), json)
     const context = connectContext(exchange, this.#broker, access)
-    const response = await this.#call(context, path, bytes)
+    const response = await this.#call(context, path.slice(PATH_PREFIX.length) as MethodName, bytes)
     if (isJson) replyJson(exchange, 200, messages.decodeResponse(response))
     else reply(exchange, 200, 'application/proto', response)
   }
@@ -76,27 +68,19 @@ export class ConnectCalls {
    * clients may call.
    */
   #messagesOf(path: string): CallMessages {
-    const isKnown = path.startsWith(PREFIX) && isForClients(path.slice(PREFIX.length))
+    const isKnown = path.startsWith(PATH_PREFIX) && isForClients(path.slice(PATH_PREFIX.length))
     const messages = messagesOf(this.#descriptors, path)
     if (isKnown && messages !== undefined) return messages
     throw new TidemarkError('UNSUPPORTED', isKnown ? `${path} is a streaming method, which requires gRPC` : `unknown method ${path}`)
   }
 
-  /** Invokes the gRPC method at `path`. The request and the response are encoded as protobuf. */
-  async #call(context: RequestContext, path: string, request: Buffer): Promise<Buffer> {
-    const [, serviceName = '', methodName = ''] = path.split('/')
-    const service = this.#services.get(serviceName) ?? new Lazy(() => loadService(this.#broker, serviceName))
-    this.#services.set(serviceName, service)
-    const { definition, implementation } = await service.load()
-    const codec = definition[methodOf(methodName)]
-    const method = this.#overrides[path.slice(PREFIX.length)] ?? implementation[methodOf(methodName)]
-    invariant(codec !== undefined && isUnaryMethod(method), `${path} is created with handlersFor`)
-    return codec.responseSerialize(await method.invoke(context, decodeRequest(codec, request)))
+  /** The request and the response are encoded as protobuf. */
+  async #call(context: RequestContext, name: MethodName, request: Buffer): Promise<Buffer> {
+    const codec = CODECS[name]
+    return codec.responseSerialize(
+      await runMethod(HTTP_METHODS[name] ?? METHODS[name], context, this.#broker, decodeRequest(codec, request)),
+    )
   }
-}
-
-function isUnaryMethod(method: unknown): method is UnaryMethod<unknown, unknown> {
-  return typeof method === 'function' && 'invoke' in method
 }
 
 /**
@@ -131,6 +115,6 @@ function isJsonCall(request: http.IncomingMessage): boolean {
  * base64.
  */
 function bytesMaxOf(path: string, requestBytesMax: number): number {
-  if (path === `${PREFIX}${AUTHENTICATE}`) return UNAUTHENTICATED_REQUEST_BYTES_MAX
-  return path === `${PREFIX}Log/Produce` ? Math.ceil(1.4 * requestBytesMax) : PLAIN_REQUEST_BYTES_MAX
+  if (path === `${PATH_PREFIX}${AUTHENTICATE}`) return UNAUTHENTICATED_REQUEST_BYTES_MAX
+  return path === `${PATH_PREFIX}Log/Produce` ? Math.ceil(1.4 * requestBytesMax) : PLAIN_REQUEST_BYTES_MAX
 }

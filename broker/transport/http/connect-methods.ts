@@ -8,32 +8,34 @@ import type {
   ProduceResponseMessage,
 } from '../../../protocol/grpc/log-codec.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { coded } from '../../api/coded.ts'
 import type { Broker } from '../../broker.ts'
 import type { JobResponse } from '../../queues/leader/job-request.ts'
-import { listOffsetsAtLeaders, type PeekRequest, peekJobsAtLeader, workAtLeader } from '../../queues/operations/at-leader.ts'
-import { handlersFor, same } from '../grpc/calls.ts'
+import { listOffsetsAtLeaders, peekJobsAtLeader, workAtLeader } from '../../queues/operations/at-leader.ts'
+import type { Method, MethodName } from '../../records/method.ts'
 import { handleUnaryFetch } from '../grpc/services/fetch-calls.ts'
-import { decodeListOffsetsRequest, encodeListOffsetsResults } from '../grpc/services/log-codec.ts'
+import { decodeListOffsetsRequest, encodeListOffsetsResults } from '../../api/log-codec.ts'
 import { handleProduce } from '../grpc/services/produce-calls.ts'
-import { decodeWorkRequest, encodePeekedJobs, encodeWorkResponse } from '../grpc/services/queue-codec.ts'
+import { decodeWorkRequest, encodePeekedJobs, encodeWorkResponse } from '../../api/queue-codec.ts'
 
-/** Returns the handlers that replace the gRPC ones over HTTP, keyed by service and method, such as `Log/Produce`. */
-export function httpMethods(broker: Broker): Readonly<Record<string, unknown>> {
-  const handle = handlersFor(broker)
-  return {
-    // The gRPC handlers of Produce and Fetch use callbacks, because the streams share them. These wrappers return promises instead.
-    'Log/Produce': handle(same<ProduceRequestMessage>, produceOnce, same),
-    'Log/Fetch': handle(same<FetchRequestMessage>, fetchOnce, same),
-    // Over gRPC, a non-leader responds with a leader hint. An HTTP client may be unable to reach the leader, so the node forwards the
-    // following calls to the leader itself.
-    'Log/ListOffsets': handle(decodeListOffsetsRequest, listOffsetsAtLeaders, encodeListOffsetsResults),
-    'Queues/PeekJobs': handle(same<PeekRequest>, (...call) => peekJobsAtLeader(...call).catch(TidemarkError.from), encodePeekedJobs),
-    'Queues/Work': handle(
-      same<WorkRequest>,
-      (context, _, message) => runWork(context, broker, message).catch(TidemarkError.from),
-      (result, { correlationId }) => encodeWorkResponse(correlationId, result),
-    ),
-  }
+/** The operations that replace those of `../../api/` over HTTP. */
+export const HTTP_METHODS: Readonly<Partial<Record<MethodName, Method<Broker, never, unknown>>>> = {
+  // The gRPC handlers of Produce and Fetch use callbacks, because the streams share them. These wrappers return promises instead.
+  'Log/Produce': { run: produceOnce },
+  'Log/Fetch': { run: fetchOnce },
+  // Over gRPC, a non-leader responds with a leader hint. An HTTP client may be unable to reach the leader, so the node forwards the
+  // following calls to the leader itself.
+  'Log/ListOffsets': { run: coded(decodeListOffsetsRequest, listOffsetsAtLeaders, encodeListOffsetsResults) },
+  'Queues/PeekJobs': {
+    run: (...call) =>
+      peekJobsAtLeader(...call)
+        .catch(TidemarkError.from)
+        .then(encodePeekedJobs),
+  },
+  'Queues/Work': {
+    run: async (context, broker, message: WorkRequest) =>
+      encodeWorkResponse(message.correlationId, await runWork(context, broker, message).catch(TidemarkError.from)),
+  },
 }
 
 function produceOnce(context: RequestContext, broker: Broker, message: ProduceRequestMessage): Promise<ProduceResponseMessage> {

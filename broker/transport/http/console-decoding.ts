@@ -25,7 +25,7 @@ export async function decodeFields(exchange: BodyExchange, broker: Broker): Prom
   checkCount('fields', fields.length, FIELDS_MAX)
   const frames = fields.map(frameOfField)
   const framed = frames.filter((frame) => frame !== undefined)
-  const decoding = (await broker.lazyDecoder.load()).decode(framed, { access, waitMs: SCHEMA_WAIT_MS, namesBranches: true })
+  const decoding = broker.decoder.decode(framed, { access, waitMs: SCHEMA_WAIT_MS, namesBranches: true })
   const bytesMax = Math.floor(PREVIEW_BYTES / frames.length)
   const results: object[] = []
   for (const frame of frames) results.push(frame === undefined ? {} : previewOf(frame, (await decoding.next()).value as Decoded, bytesMax))

@@ -20,7 +20,7 @@ export async function encodeFields(exchange: BodyExchange, broker: Broker): Prom
     throw invalidRequest('expected a topic, and optionally a key, a value and a message, all as text')
   access.check('write', 'topic', topic)
   if (key === undefined && value === undefined) {
-    const found = hasRegistry(broker) ? await (await broker.lazyEncoder.load()).subjects.find(topic, false) : {}
+    const found = hasRegistry(broker) ? await broker.encoder.subjects.find(topic, false) : {}
     const readable = Object.entries(TidemarkError.is(found) ? {} : found).flatMap(([part, subject]) =>
       subject !== undefined && (broker.config.schemaRegistryUrl !== '' || access.allows('read', 'subject', subject.name))
         ? { part, subject }

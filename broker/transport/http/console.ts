@@ -6,9 +6,12 @@ import { hasArchiveStates } from '../../../controller/metadata/lookup.ts'
 import { gunzipSync } from 'node:zlib'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { ACL_OPERATIONS, type Access, ANONYMOUS, CLUSTER_NAME, type ResourceType } from '../../access/access.ts'
+import { logOut } from '../../access/operations/log-out.ts'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { ConsoleFiles, ServedConsole } from '../node-network.ts'
+import { decodeFields } from './console-decoding.ts'
+import { encodeFields } from './console-encoding.ts'
 import { accessOf, contextOf, type Exchange, pathOf, replyJson } from './exchange.ts'
 import type { BodyExchange } from './request-body.ts'
 
@@ -49,9 +52,8 @@ export class Console {
   async handle(exchange: BodyExchange): Promise<boolean> {
     const path = pathOf(exchange.request)
     const { method } = exchange.request
-    if (method === 'POST' && path === '/console/decode') await (await import('./console-decoding.ts')).decodeFields(exchange, this.#broker)
-    else if (method === 'POST' && path === '/console/encode')
-      await (await import('./console-encoding.ts')).encodeFields(exchange, this.#broker)
+    if (method === 'POST' && path === '/console/decode') await decodeFields(exchange, this.#broker)
+    else if (method === 'POST' && path === '/console/encode') await encodeFields(exchange, this.#broker)
     else if (method === 'POST' && path === '/console/logout') await this.#logOut(exchange)
     else if (method !== 'GET' && method !== 'HEAD') return false
     else if (path === '/console/session') await this.#serveSession(exchange)
@@ -109,7 +111,6 @@ export class Console {
 
   async #logOut(exchange: Exchange): Promise<void> {
     const access = await accessOf(this.#broker, exchange)
-    const { logOut } = await import('../../access/operations/log-out.ts')
     await logOut(contextOf(exchange, this.#broker, access), this.#broker)
     replyJson(exchange, 200, {})
   }

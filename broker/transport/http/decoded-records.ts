@@ -19,7 +19,7 @@ export function decodeInOrder(broker: Broker, records: readonly Content[], lease
     for (const frame of frames) {
       if (frame === undefined) yield {}
       else {
-        results ??= (await broker.lazyDecoder.load()).decode(framed, { ...options, namesBranches: true })
+        results ??= broker.decoder.decode(framed, { ...options, namesBranches: true })
         const decoded = admit(lease, (await results.next()).value as Decoded)
         yield { [`${part}Schema`]: schemaNote(frame.id, decoded), ...('json' in decoded && { [part]: Buffer.from(decoded.json) }) }
       }

@@ -8,8 +8,7 @@ import type http from 'node:http'
 import { createRequire } from 'node:module'
 import type net from 'node:net'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { Lazy } from '../../../runtime/lazy.ts'
-import { nextTurn, TurnQuota } from '../../../runtime/turns.ts'
+import { TurnQuota } from '../../../runtime/turns.ts'
 import { type Access, ANONYMOUS, CLUSTER_NAME, FULL_ACCESS } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
@@ -17,10 +16,12 @@ import { featureWarnings } from '../../monitoring/features.ts'
 import { isNodeReady, type NodeHealth, nodeHealth } from '../../monitoring/operations/health.ts'
 import { renderMetrics } from '../../monitoring/operations/metrics.ts'
 import { peerOf } from '../port.ts'
+import { Api } from './api.ts'
 import { accessOf, challengeOf, clientAddressOf, contextOf, type Exchange, pathOf, reply, setErrorHeaders } from './exchange.ts'
 import type { HttpNode } from './http-node.ts'
 import { renderMetricTargets } from './metric-targets.ts'
 import { httpStatusOf } from './status.ts'
+import { acceptWebSocket } from './web-sockets.ts'
 
 /**
  * `node:http` is loaded with `require`, because `import` reads every property of the module, and one of those properties loads the whole
@@ -56,12 +57,8 @@ export function createHttpServer(node: HttpNode): HttpServer {
   const { broker, timers } = node
   const listenerIndexes = new WeakMap<net.Socket, number>()
   const quota = new TurnQuota(timers, REQUESTS_PER_TURN)
-  const api = new Lazy(async () => {
-    const { Api } = await import('./api.ts')
-    // Loading the code and parsing the descriptors each take a long turn.
-    await nextTurn(timers)
-    return new Api(node)
-  })
+  // Created for the first request, because it parses the descriptors of the API.
+  let api: Api | undefined
   const server = createServer(
     {
       shouldUpgradeCallback: isWebSocketRequest,
@@ -85,14 +82,14 @@ export function createHttpServer(node: HttpNode): HttpServer {
       if (exchange.peer !== peerOf(request.socket)) response.once('close', () => broker()?.connectionClosed(exchange.peer))
       const handled = HEALTH_PAGES.has(pathOf(request))
         ? serveHealthPage(broker(), exchange)
-        : api.load().then((loaded) => quota.run(() => loaded.handle(exchange)))
+        : quota.run(() => (api ??= new Api(node)).handle(exchange))
       handled.catch((error: unknown) => {
         broker()?.runtime.log.error('http.failed', { path: request.url, error })
         if (!response.headersSent) reply(exchange, 500, 'text/plain', 'internal error\n')
       })
     },
   )
-  server.on('upgrade', (request, _socket, head) => void upgrade(node, request, head, listenerIndexes.get(request.socket) ?? 0))
+  server.on('upgrade', (request, _socket, head) => upgrade(node, request, head, listenerIndexes.get(request.socket) ?? 0))
   // Node.js checks for timeouts only after `listening`. This server never listens, because `port.ts` injects its connections.
   server.emit('listening')
   return {
@@ -107,13 +104,12 @@ export function createHttpServer(node: HttpNode): HttpServer {
   }
 }
 
-async function upgrade(node: HttpNode, request: http.IncomingMessage, head: Buffer, listenerIndex: number): Promise<void> {
+function upgrade(node: HttpNode, request: http.IncomingMessage, head: Buffer, listenerIndex: number): void {
   const { socket } = request
   const { serveWebSocket } = node
   const broker = node.broker()
   if (broker === undefined || serveWebSocket === undefined) return void socket.destroy()
   try {
-    const { acceptWebSocket } = await import('./web-sockets.ts')
     acceptWebSocket(broker, request, head, (wire) => serveWebSocket(socket, listenerIndex, wire))
   } catch (error) {
     broker.runtime.log.error('http.failed', { path: pathOf(request), error })
@@ -199,7 +195,7 @@ async function healthFor(broker: Broker, exchange: Exchange, health: NodeHealth)
     const isHidden = topics.some((topic) => broker.view.image.topics.has(topic) && !access.allows('describe', 'topic', topic))
     return { code, message: isHidden ? `the details name a topic that ${access.principal} may not describe` : message }
   })
-  return healthBody({ ...health, reasons, warnings: [...health.warnings, ...(await featureWarnings(access, broker))] })
+  return healthBody({ ...health, reasons, warnings: [...health.warnings, ...featureWarnings(access, broker)] })
 }
 
 function replyTextError(exchange: Exchange, error: TidemarkError): void {

@@ -41,21 +41,18 @@ export async function cancel(exchange: BodyExchange, broker: Broker, context: Re
   const { freeDedupe = false, ...fields } = await bodyOf(exchange, [...JOB_FIELDS, 'freeDedupe'])
   if (typeof freeDedupe !== 'boolean') throw invalidRequest('freeDedupe must be true or false')
   const request = { ...jobOf(topic, fields), freeDedupe }
-  await broker.lazyQueues.load()
   replyStatus(exchange, 200, await audited(cancelJob, JOB_CANCELLATION)(context, broker, request))
 }
 
 export async function retryFailed(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
   const { finishedAt, ...fields } = await bodyOf(exchange, [...JOB_FIELDS, 'finishedAt'])
   const failedMs = numberOf(finishedAt === undefined ? undefined : JSON.stringify(finishedAt), 'finishedAt', 0, Number.MAX_SAFE_INTEGER)
-  await broker.lazyQueues.load()
   const { job, applied } = await audited(retryJob, JOB_RETRY)(context, broker, { ...jobOf(topic, fields), failedMs })
   replyStatus(exchange, 200, job, applied)
 }
 
 export async function runNow(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
   const request = jobOf(topic, await bodyOf(exchange, JOB_FIELDS))
-  await broker.lazyQueues.load()
   const { job, applied } = await audited(runJobNow, JOB_RUN_NOW)(context, broker, request)
   replyStatus(exchange, 200, job, applied)
 }
@@ -71,7 +68,6 @@ async function withStatus(
   const { id, offset, ...queue } = jobOf(topic, query)
   const selection = selectionOf({ ...queue, id, offset })
   const maxWaitMs = durationOf(query.wait ?? 0, 'wait')
-  await broker.lazyQueues.load()
   await runLongRequest(broker, context, describePermissions(queue), async (caller) => {
     const request = { ...queue, ...selection, maxWaitMs, finishedOnly: false, listsDependencies: true }
     const [job] = (await describeJobs(caller, broker, request)) as [JobStatus]

@@ -13,6 +13,7 @@ import { type ReceivedJob, type ReceiveRequest, receiveJobs, reserveJobs, settle
 import { workPermissions } from '../../queues/operations/queues.ts'
 import { blockedJobsError, byWorkerAndPartition, type Receipt, receiptsOf } from '../../queues/operations/receipts.ts'
 import type { Settlement, SettlementOutcome } from '../../queues/state/round.ts'
+import { decodeInOrder } from './decoded-records.ts'
 import { replyError, replyJson } from './exchange.ts'
 import { durationOf, isObject, type JsonObject, type ParsedJson, parseJsonWithSource, withoutNulls } from './json.ts'
 import { runLongRequest, throwIfRevoked } from './long-request.ts'
@@ -48,7 +49,7 @@ export async function receive(exchange: BodyExchange, broker: Broker, context: R
   if (start !== 'earliest' && start !== 'latest') throw invalidRequest(`start is ${JSON.stringify(start)}, expected earliest or latest`)
   for (const name of ['results', 'decode'])
     if (typeof (body[name] ?? false) !== 'boolean') throw invalidRequest(`${name} is ${JSON.stringify(body[name])}, expected true or false`)
-  const decoder = body.decode === true ? await import('./decoded-records.ts') : undefined
+  const wantsDecoding = body.decode === true
   const newWorkerId = (): string => `http-${broker.runtime.random.bytes(12).toString('hex')}`
   const leaseRequest: ReceiveRequest = {
     max: countOf(body, 'max') ?? 1,
@@ -60,7 +61,6 @@ export async function receive(exchange: BodyExchange, broker: Broker, context: R
     reportsResults: body.results === true,
     newWorkerId,
   }
-  await broker.lazyQueues.load()
   const waitMs = Math.min(durationOf(body.wait ?? 0, 'wait'), broker.config.limits.fetchMaxWaitMs)
   const worker = { topic, group, worker: newWorkerId() }
   await runLongRequest(broker, context, workPermissions(worker), async (caller) => {
@@ -72,7 +72,7 @@ export async function receive(exchange: BodyExchange, broker: Broker, context: R
     const { clock } = broker.runtime
     const leasedAtMs = clock.monotonic()
     const records = jobs.map(({ record }) => record)
-    const next = decoder?.decodeInOrder(broker, records, lease, { access: caller.access, waitMs: SCHEMA_WAIT_MS })
+    const next = wantsDecoding ? decodeInOrder(broker, records, lease, { access: caller.access, waitMs: SCHEMA_WAIT_MS }) : undefined
     const format = (job: ReceivedJob): PendingText =>
       next?.((content) => textOf(worker, job, content, Math.ceil(clock.monotonic() - leasedAtMs))) ?? textOf(worker, job, job.record, 0)
     const list = { before: '{"jobs":[', items: jobs, textOf: format, after: `]${warningField}}\n` }
@@ -104,7 +104,6 @@ export function settle(kind: SettlementKind) {
     const receipts = decodeReceipts(body.receipts ?? [body.receipt], topic)
     if (receipts.size > 1 && 'result' in outcome && outcome.result)
       throw invalidRequest('a result belongs to one job: send one receipt with it')
-    await broker.lazyQueues.load()
     let cancelledCount = 0
     const late: string[] = []
     const failed: string[] = []

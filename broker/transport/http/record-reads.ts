@@ -10,6 +10,7 @@ import { FilteredReader, SCAN_RECORDS_MAX } from '../../records/filtered-reader.
 import { READ_SCHEMA_WAIT_MS } from '../../records/framed-records.ts'
 import type { ReadRecord } from '../../records/record-merge.ts'
 import { TopicReader } from '../../records/topic-reader.ts'
+import { decodeInOrder } from './decoded-records.ts'
 import { type Formatter, streamEvents, wantsEvents } from './event-stream.ts'
 import { type Exchange, pathOf, reply } from './exchange.ts'
 import { durationOf } from './json.ts'
@@ -38,7 +39,7 @@ export async function readRecords(exchange: Exchange, broker: Broker, caller: Re
   const skipsMalformed = flagOf(params.skipMalformed, 'skipMalformed')
   const filter = new DecodingFilter(broker, conditions, { ...decoding, skipsMalformed, onUndecodable: () => undecodableCount++ })
   const isUncommitted = flagOf(params.uncommitted, 'uncommitted')
-  const decoder = flagOf(params.decode, 'decode') ? await import('./decoded-records.ts') : undefined
+  const wantsDecoding = flagOf(params.decode, 'decode')
   const isStream = wantsEvents(request)
   const isRawValue = /\bapplication\/octet-stream\b/.test(request.headers.accept ?? '')
   if (isRawValue && ![params.partition, params.from].every((param) => /^\d+$/.test(param ?? '')))
@@ -47,7 +48,7 @@ export async function readRecords(exchange: Exchange, broker: Broker, caller: Re
     )
   if (isRawValue && !filter.isEmpty)
     throw invalidRequest('filter cannot be combined with application/octet-stream, which selects one record')
-  if (isRawValue && decoder !== undefined)
+  if (isRawValue && wantsDecoding)
     throw invalidRequest('decode cannot be combined with application/octet-stream, which returns the stored bytes')
   if (params.scan !== undefined && (filter.isEmpty || isStream)) throw invalidRequest('scan applies only to a paginated read with a filter')
   const scanLimit = numberOf(params.scan, 'scan', 1, SCAN_RECORDS_MAX) ?? SCAN_RECORDS_MAX
@@ -65,7 +66,7 @@ export async function readRecords(exchange: Exchange, broker: Broker, caller: Re
     const reader = new TopicReader(context, broker, start, isStream || !filter.isEmpty)
     const filtered = filter.isEmpty ? undefined : new FilteredReader(reader, filter, broker.runtime, signal)
     const formatterOf = (records: readonly ReadRecord[]): Formatter => {
-      const next = decoder?.decodeInOrder(broker, records, reader.lease, decoding)
+      const next = wantsDecoding ? decodeInOrder(broker, records, reader.lease, decoding) : undefined
       return next === undefined ? textOf : (record) => next((content) => textOf(record, content))
     }
     try {

@@ -44,7 +44,7 @@ export class RequestEncoding {
   ): Promise<EncodedRecords<Content>> {
     const isNeeded = this.#mode ?? (hasRegistry(this.#broker) || records.some((one) => one.keyInput?.schema ?? one.valueInput?.schema))
     if (!isNeeded || records.length === 0) return { records, warnings: [] }
-    const encoder = await this.#broker.lazyEncoder.load()
+    const { encoder } = this.#broker
     const isStrict = this.#mode === true
     const required = PARTS[this.#broker.view.image.topics.get(topic)?.config.requiredSchema ?? 'none']
     const tolerated = isStrict ? [] : isPreview ? PARTS.both : required

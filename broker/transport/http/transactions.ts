@@ -107,7 +107,6 @@ class TransactionRequest {
     const [context, broker, receipts] = [this.#context, this.#broker, this.#receipts]
     const written: object[] = []
     if (receipts.size === 0 && this.#topics.size === 0) return { records: written, settled: 0 }
-    await Promise.all([broker.lazyTransactions.load(), receipts.size > 0 ? broker.lazyQueues.load() : undefined])
     const byWriter = new Map(Array.from(this.#topics.values(), (topic) => [topic.writer, topic]))
     const onWritten = (writer: TopicWriter, results: readonly WrittenRecord[]): void => {
       const { topic, indexes } = byWriter.get(writer) as TopicRecords

@@ -15,25 +15,6 @@ import { handleFetch } from './handlers/fetch.ts'
 import { handleDeleteGroups, handleDescribeGroups, handleListGroups } from './handlers/group-admin.ts'
 import { handleOffsetCommit, handleOffsetDelete, handleOffsetFetch } from './handlers/group-offsets.ts'
 import { handleHeartbeat, handleJoinGroup, handleLeaveGroup, handleSyncGroup } from './handlers/groups.ts'
-import {
-  handleAlterShareGroupOffsets,
-  handleDeleteShareGroupOffsets,
-  handleDescribeShareGroupOffsets,
-  handleShareAcknowledge,
-  handleShareFetch,
-  handleShareGroupDescribe,
-  handleShareGroupHeartbeat,
-} from './handlers/lazy-share.ts'
-import {
-  handleAddOffsetsToTxn,
-  handleAddPartitionsToTxn,
-  handleDescribeProducers,
-  handleDescribeTransactions,
-  handleEndTxn,
-  handleListTransactions,
-  handleTxnOffsetCommit,
-  handleWriteTxnMarkers,
-} from './handlers/lazy-transactions.ts'
 import { handleDeleteRecords, handleDescribeLogDirs } from './handlers/logs.ts'
 import { handleDescribeCluster, handleMetadata } from './handlers/metadata.ts'
 import { handleListOffsets, handleOffsetForLeaderEpoch } from './handlers/offsets.ts'
@@ -44,7 +25,22 @@ import { handleDescribeQuorum } from './handlers/quorum.ts'
 import { handleAlterClientQuotas, handleDescribeClientQuotas } from './handlers/quotas.ts'
 import { handleAlterPartitionReassignments, handleElectLeaders, handleListPartitionReassignments } from './handlers/reassignments.ts'
 import { handleSaslAuthenticate, handleSaslHandshake } from './handlers/sasl.ts'
+import {
+  handleAlterShareGroupOffsets,
+  handleDeleteShareGroupOffsets,
+  handleDescribeShareGroupOffsets,
+  handleShareGroupDescribe,
+  handleShareGroupHeartbeat,
+} from './handlers/share-groups.ts'
+import { handleShareAcknowledge, handleShareFetch } from './handlers/share-records.ts'
 import { handleCreatePartitions, handleCreateTopics, handleDeleteTopics } from './handlers/topics.ts'
+import {
+  handleDescribeProducers,
+  handleDescribeTransactions,
+  handleListTransactions,
+  handleWriteTxnMarkers,
+} from './handlers/transaction-admin.ts'
+import { handleAddOffsetsToTxn, handleAddPartitionsToTxn, handleEndTxn, handleTxnOffsetCommit } from './handlers/transactions.ts'
 import type { Draft, Message, Schema } from './schema.ts'
 import { ALTER_USER_SCRAM_CREDENTIALS, CREATE_ACLS, DELETE_ACLS, DESCRIBE_ACLS, DESCRIBE_USER_SCRAM_CREDENTIALS } from './schemas/access.ts'
 import {

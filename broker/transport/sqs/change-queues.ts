@@ -67,7 +67,6 @@ export const purgeQueue: Action = {
   parameters: ['QueueUrl'],
   async run(call) {
     const { name } = await currentQueueOf(call)
-    await call.broker.lazyQueues.load()
     const purge = audited(purgeCompletely, COMPLETE_PURGE)
     const { delayedKept } = await purge(call.context, call.broker, { topic: name, group: sqsGroupOf(name) })
     if (delayedKept === 0) return {}

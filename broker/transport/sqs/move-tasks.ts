@@ -97,7 +97,7 @@ async function destinationOf(call: Call, { name, topicId, config }: TopicMetadat
 
 async function update({ broker, context }: Call, queue: TopicMetadata, change: Partial<UpdateMoveTasksRequest>): Promise<MoveTask[]> {
   checkAllNodesSupport(broker.view.image, 'move-tasks')
-  const tasks = await broker.lazyMoveTasks.load()
+  const tasks = broker.moveTasks
   const send = audited((_context, _broker, request: UpdateMoveTasksRequest) => tasks.update(request), MOVE_TASK_CHANGE)
   return (await send(context, broker, { topic: queue.name, topicId: queue.topicId, start: undefined, cancelId: '', ...change })).tasks
 }

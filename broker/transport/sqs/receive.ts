@@ -42,7 +42,6 @@ async function receive(call: Call): Promise<undefined> {
   const waitMs = fields.durationMs('WaitTimeSeconds') ?? config.sqsWaitMs
   const selection = selectionOf(fields)
   const worker = { topic, group: sqsGroupOf(topic), worker: newWorkerId() }
-  await broker.lazyQueues.load()
   await runLongRequest(broker, context, workPermissions(worker), async (caller) => {
     const jobs = await receiveJobs(caller, broker, worker, wanted, waitMs)
     throwIfRevoked(caller.signal)

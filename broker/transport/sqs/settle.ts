@@ -51,7 +51,6 @@ export function settleBatch(change: Change): Action {
 
 async function settle(call: Call, change: Change, entries: readonly Fields[]): Promise<EntryResult[]> {
   const queue = await queueOf(call)
-  await call.broker.lazyQueues.load()
   const parse = (entry: Fields): Entry => {
     const handle = decodeHandle(entry.requiredText('ReceiptHandle'))
     if (handle.topicId !== queue.topicId) throw new SqsError('ReceiptHandleIsInvalid', 'the ReceiptHandle belongs to another queue')

@@ -12,7 +12,6 @@ import { ownerOf } from '../../access/owner-access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { AccessServices } from '../../access/services.ts'
 import { checkIndirect, mayDescribeReader } from '../../access/topic-visibility.ts'
-import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { groupConfigOf, setPaused } from '../../groups/group-config.ts'
 import { checkRange, invalidRequest } from '../../limits/request-checks.ts'
 import { retryOnConflict } from '../../membership/retry-on-conflict.ts'
@@ -32,7 +31,7 @@ import { blockedReason, ownerProblem, webhookPermissions } from '../permissions.
 import { FORMER_SECRET_MS, formatSecret, parseSecret } from '../signature.ts'
 import type { Webhooks } from '../webhooks.ts'
 
-export type WebhookOperationDeps = { readonly lazyWebhooks: LazyCoordinator<Webhooks>; readonly router: Router<RemoteWebhooks> } & Pick<
+export type WebhookOperationDeps = { readonly webhooks: Webhooks; readonly router: Router<RemoteWebhooks> } & Pick<
   NodeServices,
   'controller'
 > &
@@ -275,7 +274,7 @@ export async function resumeWebhook(context: RequestContext, broker: WebhookOper
 export async function testWebhook(context: RequestContext, broker: WebhookOperationDeps, name: string): Promise<WebhookAttempt> {
   broker.checkServing()
   const webhook = await authorizedWebhook(context, broker, name)
-  return (await broker.lazyWebhooks.load()).test(webhook)
+  return broker.webhooks.test(webhook)
 }
 
 /** Returns the webhook `name` or, if `name` is empty, all webhooks that the caller may describe, sorted by name. */
@@ -316,14 +315,14 @@ async function progressOf(
   broker: WebhookOperationDeps,
   requested: string,
 ): Promise<ReadonlyMap<string, WebhookProgress[]>> {
-  const { config, view, lazyWebhooks, router } = broker
+  const { config, view, webhooks, router } = broker
   const others = [...view.image.nodes.values()].filter(({ nodeId, fenced }) => !context.isForwarded && nodeId !== config.nodeId && !fenced)
   const responses = await Promise.allSettled(
     [config, ...others].map(({ nodeId }) =>
       router.toNode(context, nodeId, {
         kind: 'read',
         timeoutMs: PROGRESS_TIMEOUT_MS,
-        local: () => (lazyWebhooks.present?.progress ?? []).map(({ name, progress }) => ({ name, nodes: [progress] })),
+        local: () => webhooks.progress.map(({ name, progress }) => ({ name, nodes: [progress] })),
         remote: async (node) =>
           (await node.listSubscriptions(requested)).map((one) => ({ name: one.subscription.name, nodes: [...one.nodes] })),
       }),

@@ -1,5 +1,6 @@
 /** Which record is copied to the dead-letter topic. The node is the leader of the record's partition. */
 import { expect, it } from 'vitest'
+import { METHODS } from '../../../broker/api/methods.ts'
 import type { Broker } from '../../../broker/broker.ts'
 import { DeadLetterWriter } from '../../../broker/queues/dead-letters/writer.ts'
 import { ReadMemory } from '../../../broker/limits/read-memory.ts'
@@ -44,6 +45,8 @@ function lettersWith({ epoch = 3, stableOffset = 8, isKnown = true }): DeadLette
       view,
       catchUp: { ensurePartitions: async () => {} },
       connect: () => expect.unreachable(),
+      methods: METHODS,
+      runLocally: () => expect.unreachable(),
     }),
     time: { atMost: () => 0 },
     readMemory: new ReadMemory(1024 * 1024, nodeRuntime()),

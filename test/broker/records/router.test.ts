@@ -2,6 +2,7 @@
 import { expect, it } from 'vitest'
 import { type Access, FULL_ACCESS } from '../../../broker/access/access.ts'
 import { decodeCaller } from '../../../broker/access/forwarded-caller.ts'
+import { METHODS } from '../../../broker/api/methods.ts'
 import type { Hop, RemoteNode } from '../../../broker/records/remote-node.ts'
 import { type Caller, type RetriedCall, Router, type Target, THIS_NODE } from '../../../broker/records/router.ts'
 import type { MetadataListener, MetadataView } from '../../../controller/feed/metadata-view.ts'
@@ -32,6 +33,8 @@ function setUp(leader = 2) {
     view,
     catchUp: { ensurePartitions: async () => {} },
     connect,
+    methods: METHODS,
+    runLocally: async (name, caller) => ({ name, caller }),
   })
   const call = async (
     kind: RetriedCall<string>['kind'],

@@ -7,13 +7,13 @@ import {
   decodeListGroupsRequest,
   encodeCommittedOffsets,
   encodeFetchOffsetsRequest,
-} from '../../../broker/transport/grpc/services/groups-codec.ts'
+} from '../../../broker/api/groups-codec.ts'
 import {
   decodeListOffsetsRequest,
   decodeListOffsetsResults,
   encodeListOffsetsRequest,
   encodeListOffsetsResults,
-} from '../../../broker/transport/grpc/services/log-codec.ts'
+} from '../../../broker/api/log-codec.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 
 const TOPIC_ID = 'AAECAwQFBgcICQoLDA0ODw'

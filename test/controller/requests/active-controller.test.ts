@@ -21,7 +21,7 @@ function among(answers: Record<string, ErrorCode | 'active'>): ActiveController 
     runtime: nodeRuntime(),
     local: () => undefined,
     view: new MetadataView(new VirtualTimers()),
-    channels: async () => ({ call }) as unknown as PeerChannels,
+    channels: { call } as unknown as PeerChannels,
     leader: () => undefined,
     contacts: () => Object.keys(answers).map((host) => ({ host, port: 1 })),
   })

@@ -15,7 +15,7 @@ describe('enableFeature', () => {
   it('names the nodes to upgrade, then raises the level on the first use only', async () => {
     controller = await startController()
     const { view } = controller
-    const channels = () => Promise.reject(new Error('the controller is local'))
+    const channels = {} as never
     const parts = { runtime: nodeRuntime(), local: () => controller, view, channels, leader: () => undefined, contacts: () => [] }
     const enable = () => enableFeature({ view, controller: new ActiveController(parts) }, 'schedule-owners')
     await expect(enable()).rejects.toMatchObject({

@@ -151,8 +151,6 @@ class NodeAmongLiars {
       },
       time: new ClusterTime(world.runtime),
     })
-    // Preload the modules, because a lazy import takes real time, during which the node's virtual timeouts would expire.
-    await link.loadChannels()
     let end: Error | undefined
     void link.failed.then((error) => (end = error))
     const work = USES[lie.call](link, world).catch((error: Error) => void (end ??= error))

@@ -195,10 +195,10 @@ describe('the store watchdog', () => {
   async function runFor(ms: number, get: () => Promise<unknown>): Promise<[unknown, boolean | undefined]> {
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
     const stores = { relativeUrl: String, at: async () => ({ url: ARCHIVE_URL, get }) }
-    const broker = { runtime: nodeRuntime(), config: { nodeId: 1 }, lazyArchive: { present: { stores } } } as unknown as Broker
+    const broker = { runtime: nodeRuntime(), config: { nodeId: 1 }, archive: { stores } } as unknown as Broker
     let signal: AbortSignal | undefined
     let error: unknown
-    const operation = withStoreWatchdog(async () => (context) => new Promise(() => void (signal = context.signal)))
+    const operation = withStoreWatchdog((context) => new Promise(() => void (signal = context.signal)))
     operation({ signal: new AbortController().signal } as RequestContext, broker, {}).catch((caught: unknown) => (error = caught))
     await vi.advanceTimersByTimeAsync(ms)
     return [error, signal?.aborted]

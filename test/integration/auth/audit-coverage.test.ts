@@ -4,7 +4,7 @@
 import { once } from 'node:events'
 import tls from 'node:tls'
 import { describe, expect, it } from 'vitest'
-import { GRPC_PERMISSIONS } from '../../../broker/access/required-permissions.ts'
+import { GRPC_PERMISSIONS } from '../../../broker/api/methods.ts'
 import { ROUTES } from '../../../broker/transport/http/api.ts'
 import { APIS } from '../../../broker/transport/kafka/apis.ts'
 import { AUDIT_TOPIC } from '../../../protocol/naming/internal-topics.ts'

@@ -1,14 +1,10 @@
 /** No call bypasses authorization (threat S06 in README.md). */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { GRPC_PERMISSIONS } from '../../../broker/api/methods.ts'
 import { ROUTES } from '../../../broker/transport/http/api.ts'
 import { APIS } from '../../../broker/transport/kafka/apis.ts'
 import { CLUSTER_NAME } from '../../../broker/access/access.ts'
-import {
-  GRPC_PERMISSIONS,
-  HTTP_PERMISSIONS,
-  KAFKA_PERMISSIONS,
-  type RequiredPermission,
-} from '../../../broker/access/required-permissions.ts'
+import { HTTP_PERMISSIONS, KAFKA_PERMISSIONS, type RequiredPermission } from '../../../broker/access/required-permissions.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import * as access from '../../../protocol/gen/tidemark/v1/access.ts'
 import * as amqp from '../../../protocol/gen/tidemark/v1/amqp.ts'

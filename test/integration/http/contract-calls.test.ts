@@ -1,6 +1,6 @@
 /** gRPC API calls as JSON over HTTP. */
 import { beforeAll, describe, expect, it } from 'vitest'
-import { GRPC_PERMISSIONS } from '../../../broker/access/required-permissions.ts'
+import { GRPC_PERMISSIONS } from '../../../broker/api/methods.ts'
 import { ErrorDetail } from '../../../protocol/gen/tidemark/v1/errors.ts'
 import { DescribeTopicsRequest, DescribeTopicsResponse } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import { fromPartial } from '../../support/partial-messages.ts'

@@ -1,7 +1,7 @@
 /** `/openapi.json` lists every operation, and real responses match its schemas. */
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import { describe, expect, it } from 'vitest'
-import { GRPC_PERMISSIONS } from '../../../broker/access/required-permissions.ts'
+import { GRPC_PERMISSIONS } from '../../../broker/api/methods.ts'
 import { ROUTES } from '../../../broker/transport/http/api.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 import { call, post } from './http-support.ts'

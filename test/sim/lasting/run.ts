@@ -4,12 +4,7 @@
  * The nodes have the production timeouts, because the limits are those of the manual, and because the timeouts of the clients do not scale.
  */
 import { defaultNodeConfig } from '../../../broker/config/config.ts'
-import { FEATURES } from '../../../broker/monitoring/features.ts'
 // Preload lazily imported modules, because loading one from the real disk during a run takes real time.
-import '../../../broker/schedules/cron.ts'
-import '../../../broker/schedules/operations/delayed-writes.ts'
-import '../../../broker/transport/http/api.ts'
-import '../../../broker/transport/http/job-writes.ts'
 import { SimCluster } from '../cluster.ts'
 import { History } from '../history.ts'
 import '../job-modules.ts'
@@ -22,8 +17,6 @@ import { checkHealth, checkReadmission } from './health.ts'
 import { SimHttp } from './http.ts'
 import type { OperationKind } from './progress.ts'
 import { createTopics, ORDERS, Workload, type WorkloadParts } from './workload.ts'
-
-for (const { load } of Object.values(FEATURES)) await load()
 
 const HEALTHY_MS = 8000
 const FAULT_MS = 45_000

@@ -1,16 +1,6 @@
 /** Runs one seed: generates its plan, applies it to three simulated nodes, and compares the outcome with the reference model. */
-import { FEATURES } from '../../../broker/monitoring/features.ts'
 // Preload lazily imported modules, because loading one from the real disk during a run takes real time.
-import '../../../broker/routes/routes.ts'
-import '../../../broker/schemas/decoder.ts'
-import '../../../broker/schemas/registry.ts'
-import '../../../broker/transport/grpc/services/route-services.ts'
 import '../../../client/table/table.ts'
-import '../../../protocol/gen/tidemark/v1/access.ts'
-import '../../../protocol/gen/tidemark/v1/dead_letters.ts'
-import '../../../protocol/gen/tidemark/v1/push.ts'
-import '../../../protocol/gen/tidemark/v1/route_coordinator.ts'
-import '../../../protocol/gen/tidemark/v1/routes.ts'
 import { SIM_CONFIG, SimCluster } from '../cluster.ts'
 import { reasonOf } from '../trace.ts'
 import '../transaction-modules.ts'
@@ -18,9 +8,6 @@ import { Driver } from './driver.ts'
 import { judge } from './model.ts'
 import { describePlan, planOf } from './plan.ts'
 import { type Counts, Verdict } from './verdict.ts'
-
-// Each feature's health warnings are imported lazily too.
-for (const { load } of Object.values(FEATURES)) await load()
 
 /** Heartbeats are rare and the internal topics small, because idle virtual time costs CPU time too. */
 export const CALM_CONFIG = {

@@ -34,7 +34,7 @@ class Fixture {
   }
 
   get lease() {
-    const states = this.#s.cluster.leaderOf(STATE)?.life?.inside?.broker()?.lazyQueues.present?.coordinator.states()
+    const states = this.#s.cluster.leaderOf(STATE)?.life?.inside?.broker()?.queues.coordinator.states()
     return openAdvanceLease(states?.find(({ state }) => state.queueId.partition === 0)?.state.progress)
   }
 

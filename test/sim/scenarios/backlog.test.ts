@@ -1,7 +1,6 @@
 /** A backlog limit under five times more load than the workers can handle, with and without failures. */
 import { expect, it, vi } from 'vitest'
 import { FULL_ACCESS } from '../../../broker/access/access.ts'
-import '../../../broker/backlogs/backlogs.ts'
 import { healthWarnings } from '../../../broker/backlogs/monitoring.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { QUEUE_STATE_TOPIC } from '../../../protocol/naming/internal-topics.ts'
@@ -24,7 +23,7 @@ function createJobs(s: Scenario, limit: number): Promise<unknown> {
 
 function warningsOf(s: Scenario): string[] | undefined {
   const broker = s.cluster.leaderOf('jobs')?.life?.inside?.broker()
-  return broker?.lazyBacklogs.present && healthWarnings(FULL_ACCESS, broker).map(({ code }) => code)
+  return broker?.backlogs && healthWarnings(FULL_ACCESS, broker).map(({ code }) => code)
 }
 
 /** Overloads a queue for as long as `during` runs, drains it, and checks that exactly the accepted jobs ran. */

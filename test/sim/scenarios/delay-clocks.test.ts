@@ -1,6 +1,5 @@
 /** Delays while one of three nodes is down, and the clocks of the other two disagree. */
 import { describe, expect, it } from 'vitest'
-import '../../../broker/schedules/cron.ts'
 import { openQueue } from '../pipelines/jobs/outcome.ts'
 import { type Jobs, withJobs } from './job-fixture.ts'
 import { type Scenario, TOPIC } from './scenario.ts'

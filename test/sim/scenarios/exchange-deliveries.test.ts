@@ -156,7 +156,7 @@ it('consumers wait for the memory of deliveries, and all continue when another f
     for (const name of names) await publish(s, await declare(s, name), numbered(name === 'greedy' ? 2000 : 400), name)
     const broker = brokerOf(s, 1)
     const warnings = (): string[] => healthWarnings(NODE_ACCESS, broker).map(({ code }) => code)
-    broker.lazyExchanges.loaded.usage.retainedBytes += messageBytesMax(broker) - 500_000
+    broker.exchanges.usage.retainedBytes += messageBytesMax(broker) - 500_000
     const greedy = await consume(s, 1, 0, undefined, 'greedy')
     await s.advance(1000)
     const waiting = [await consume(s, 1, 400, undefined, 'first'), await consume(s, 1, 400, undefined, 'second')]

@@ -165,7 +165,7 @@ it('a queue that was a compacted topic counts only the remaining records, and re
     expect(await countOf(s, session, 'work')).toBe(11)
     expect(await cluster.run(session.call((channel) => channel.get('work', true)))).toMatchObject({ message: { body: Buffer.from('90') } })
 
-    const { store } = brokerOf(s, 2).lazyExchanges.loaded.queueOf(cluster.image.topology.queues.get('work') as StoredQueue)
+    const { store } = brokerOf(s, 2).exchanges.queueOf(cluster.image.topology.queues.get('work') as StoredQueue)
     const reads = vi.spyOn(log, 'read')
     expect(await cluster.run((store as HomeStore).countReady())).toBe(10)
     expect(reads).not.toHaveBeenCalled()

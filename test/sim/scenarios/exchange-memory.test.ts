@@ -27,7 +27,7 @@ async function declareSmall(s: Scenario, flags: object): Promise<SimSession> {
   const owner = await open(s, 2)
   await s.cluster.run(owner.declare('full', {}, { durable: false, ...flags }).then(() => owner.bind('full', 'all')))
   const broker = brokerOf(s, 2)
-  broker.lazyExchanges.loaded.usage.temporaryBytes += messageBytesMax(broker) - 2500
+  broker.exchanges.usage.temporaryBytes += messageBytesMax(broker) - 2500
   return owner
 }
 
@@ -118,7 +118,7 @@ async function sendAndDisconnect(s: Scenario) {
 it('the frames of a disconnected STOMP client are written, and count against the receive budget meanwhile', () =>
   play(OPTIONS, async (s) => {
     const { broker, budget } = await sendAndDisconnect(s)
-    await s.until('the session ends', () => broker.lazyExchanges.loaded.sessions.size === 0, LONG_MS)
+    await s.until('the session ends', () => broker.exchanges.sessions.size === 0, LONG_MS)
     expect([s.cluster.partitionOf(s.node(2), 'readings')?.log.flushedOffset, budget.usedBytes]).toEqual([60, 0])
   }))
 

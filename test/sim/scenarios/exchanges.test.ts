@@ -456,7 +456,7 @@ async function drain(scenario: Scenario, prefetch: number, heldCount: number, wo
   cluster.network.slowness = 0.01
   for (const nodeId of [1, 2, 3]) cluster.node(nodeId).disk.slowness = 0.01
   await cluster.run(Promise.all(Array.from({ length: prefetch + count }, (_, at) => session.publish(QUEUE, `${at}`))))
-  const { store } = brokerOf(cluster.node(2)).lazyExchanges.loaded.queueOf(cluster.image.topology.queues.get(QUEUE) as StoredQueue)
+  const { store } = brokerOf(cluster.node(2)).exchanges.queueOf(cluster.image.topology.queues.get(QUEUE) as StoredQueue)
   const requests = vi.spyOn(store, 'work')
   const { clock } = brokerOf(cluster.node(2)).runtime
   const times: number[] = []

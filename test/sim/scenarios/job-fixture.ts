@@ -85,7 +85,7 @@ export class Jobs {
   }
 
   get #coordinator() {
-    return this.#s.cluster.leaderOf(STATE)?.life?.inside?.broker()?.lazyQueues.present?.coordinator
+    return this.#s.cluster.leaderOf(STATE)?.life?.inside?.broker()?.queues.coordinator
   }
 }
 

@@ -80,7 +80,7 @@ it('a coordinator that dies between writing results and indexing them leaves no 
     await settle(s, queue.result({ partition: 0, offset: 0n }))
     await s.advance(3000)
     const topicId = cluster.image.topics.get('jobs.g.results')?.topicId ?? expect.unreachable()
-    const coordinator = cluster.nodes.find(({ life }) => life?.inside?.broker()?.lazyQueues.present?.coordinator.states().length)
+    const coordinator = cluster.nodes.find(({ life }) => life?.inside?.broker()?.queues.coordinator.states().length)
     void tm.producer().send('jobs', { value: 'second' })
     expect(await cluster.until(() => cluster.oracles.committed(topicId, 0) === 2, 10_000)).toBe(true)
     coordinator!.kill()

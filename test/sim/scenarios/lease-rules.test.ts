@@ -5,8 +5,6 @@ import { UNLIMITED_ATTEMPTS } from '../../../broker/queues/state/attempts.ts'
 import { ensureQueue } from '../../../broker/queues/operations/ensure-queue.ts'
 import { type ReceiveRequest, receiveJobs, settleJobs } from '../../../broker/queues/operations/jobs.ts'
 import { nodeContext } from '../../../broker/records/node-context.ts'
-import '../../../broker/schedules/operations/complete-purge.ts'
-import '../../../broker/schedules/schedules.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
 const QUEUE = { topic: TOPIC, group: 'g' }
@@ -19,7 +17,6 @@ async function onNode<Result>(
   run: (context: ReturnType<typeof nodeContext>, broker: Broker) => Promise<Result>,
 ): Promise<Result> {
   const broker = s.followers[0].life?.inside?.broker() as Broker
-  await broker.lazyQueues.load()
   return s.cluster.run(run(nodeContext(broker, 'test'), broker))
 }
 

@@ -25,7 +25,7 @@ function initProducer(cluster: SimCluster, transactionalId: string) {
 it.each([2, 3, 16, 64])('%i transactional producers that start together leave an idle node', async (count) => {
   for (let seed = 1; seed <= 8; seed++) {
     const { cluster, broker } = await singleNode(seed)
-    await cluster.run(broker.lazyTransactions.load().then((transactions) => transactions.enable()))
+    await cluster.run(broker.transactions.enable())
     const responses = Promise.all(Array.from({ length: count }, (_, at) => initProducer(cluster, `sink-${seed}-${at}`)))
     await cluster.advance(500)
     await checkLiveness(cluster)
@@ -37,7 +37,7 @@ it.each([2, 3, 16, 64])('%i transactional producers that start together leave an
 describe('the liveness invariant', () => {
   it('reports gRPC and Kafka requests whose handlers outlive their clients', async () => {
     const { cluster, broker } = await singleNode()
-    await cluster.run(broker.lazyTransactions.load().then((transactions) => transactions.enable()))
+    await cluster.run(broker.transactions.enable())
     broker.producerIds.take = () => new Promise(() => {})
     void initProducer(cluster, 'sink')
     void cluster.openClient().client.call('initProducer', {})

@@ -1,7 +1,6 @@
 /** A job whose delivery is lost is redelivered without waiting for its lease, and never while its worker may be running it. */
 import { describe, expect, it } from 'vitest'
 import { defaultNodeConfig } from '../../../broker/config/config.ts'
-import '../../../broker/transport/http/api.ts'
 import { SimHttp } from '../lasting/http.ts'
 import { Jobs, STATE } from './job-fixture.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'

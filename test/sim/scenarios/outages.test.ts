@@ -17,7 +17,6 @@ const QUEUE = { topic: TOPIC, group: 'g' }
 /** A worker that uses the operations behind the HTTP and SQS APIs of one node. */
 async function workerAt(s: Scenario, nodeId: number, name = { ...QUEUE, worker: 'http' }) {
   const broker = s.node(nodeId).life?.inside?.broker() as Broker
-  await broker.lazyQueues.load()
   const context = nodeContext(broker, 'test')
   const receive = (changes: Partial<ReceiveRequest> = {}) => {
     const wanted = { max: 200, leaseMs: 3000, attemptsMax: 100, isOrdered: false, fromEnd: false, partitions: [0], ...changes }

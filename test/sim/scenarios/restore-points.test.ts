@@ -16,7 +16,7 @@ it('a broker acknowledges a replicated write only after its hold has ended', asy
     await untilArchiving(s.cluster)
     await s.send(1)
     await s.cluster.run(s.admin.archive.createPoint())
-    const participant = s.leader.life?.inside?.broker()?.lazyArchive.present?.points.participant
+    const participant = s.leader.life?.inside?.broker()?.archive.points.participant
     if (participant === undefined) throw new Error('the leader has no archive')
     const { lastNumber } = await participant.run({ ...EMPTY_REQUEST, step: 'prepare' })
     const attempt = { ...EMPTY_REQUEST, number: lastNumber + 1, holdMs: HOLD_MAX_MS }
@@ -115,7 +115,7 @@ function withOnePoint(configs: Record<string, string>, script: (s: Scenario, tak
     await s.send(3)
     await script(s, async () => {
       // Unlike the admin API, this makes only one attempt.
-      await s.node(1).life?.inside?.broker()?.lazyArchive.present?.points.taker.take(true)
+      await s.node(1).life?.inside?.broker()?.archive.points.taker.take(true)
       return points.all.at(-1) as Point
     })
   })

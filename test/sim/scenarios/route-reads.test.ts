@@ -1,10 +1,6 @@
 /** How routes read a source that compaction or the archive has changed. */
 import { describe, expect, it } from 'vitest'
-import '../../../broker/routes/routes.ts'
-import '../../../broker/transport/grpc/services/route-services.ts'
 import { topic } from '../../../client/index.ts'
-import '../../../protocol/gen/tidemark/v1/route_coordinator.ts'
-import '../../../protocol/gen/tidemark/v1/routes.ts'
 import { ARCHIVE_CONFIG, TIERED, untilArchiving } from '../archive-workload.ts'
 import { SIM_CONFIG } from '../cluster.ts'
 import '../transaction-modules.ts'

@@ -1,10 +1,6 @@
 /** Routes under failures. The target must equal the filtered source, in order per key. */
 import { expect, it } from 'vitest'
-import '../../../broker/routes/routes.ts'
-import '../../../broker/transport/grpc/services/route-services.ts'
 import type { Tidemark } from '../../../client/index.ts'
-import '../../../protocol/gen/tidemark/v1/route_coordinator.ts'
-import '../../../protocol/gen/tidemark/v1/routes.ts'
 import { CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { between, pick, streamOf } from '../../support/random.ts'
 import { SIM_CONFIG } from '../cluster.ts'

@@ -1,9 +1,5 @@
 /** A node must close its logs before `shutdown_timeout` ends the process, even if every step of the shutdown waits in vain. */
 import { expect, it } from 'vitest'
-import '../../../broker/routes/routes.ts'
-import '../../../broker/transport/grpc/services/route-services.ts'
-import '../../../protocol/gen/tidemark/v1/route_coordinator.ts'
-import '../../../protocol/gen/tidemark/v1/routes.ts'
 import { ARCHIVE_CONFIG, untilArchiving } from '../archive-workload.ts'
 import '../transaction-modules.ts'
 import { TRANSACTION_CONFIG } from '../transaction-workload.ts'

@@ -6,7 +6,7 @@ import type { Broker } from '../../../broker.ts'
 import { ResponseShare } from '../../../limits/response-memory.ts'
 import { fetch, type PendingFetch, type PushCredit } from '../../../records/operations/fetch.ts'
 import type { StreamCall } from '../../stream-call.ts'
-import { decodeFetchRequest, encodeFetchResults } from './log-codec.ts'
+import { decodeFetchRequest, encodeFetchResults } from '../../../api/log-codec.ts'
 import { LongPollStream, type Responder } from '../long-poll-stream.ts'
 
 export class FetchStream extends LongPollStream<FetchRequestMessage, FetchResponseMessage> {

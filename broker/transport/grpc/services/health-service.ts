@@ -1,27 +1,25 @@
 /** The standard gRPC health service, for load balancers and tools. */
-import type * as grpc from '@grpc/grpc-js'
-import type { HealthCheckRequest, HealthCheckResponse, HealthServer } from '../../../../protocol/gen/grpc/health/v1/health.ts'
+import * as grpc from '@grpc/grpc-js'
+import type { HealthCheckRequest, HealthCheckResponse } from '../../../../protocol/gen/grpc/health/v1/health.ts'
 import { HealthCheckResponse_ServingStatus as ServingStatus } from '../../../../protocol/gen/grpc/health/v1/health.ts'
 import type { Broker } from '../../../broker.ts'
 import { isNodeReady } from '../../../monitoring/operations/health.ts'
-import { grpcJs } from '../grpc-js.ts'
 
 const SERVICES = new Set(['', 'tidemark.v1.Log', 'tidemark.v1.Cluster'])
 
 /** How often a `Watch` call checks whether the serving status has changed. */
 const WATCH_EVERY_MS = 1000
 
-export function createHealthService(broker: Broker): HealthServer {
-  return {
-    check: (call, callback) => {
-      if (SERVICES.has(call.request.service)) callback(null, { status: statusNow(broker) })
-      else callback({ code: grpcJs().status.NOT_FOUND, details: `no service named ${call.request.service}` })
-    },
-    watch: (call) => watch(broker, call),
-  }
+export function checkHealth(
+  broker: Broker,
+  call: { readonly request: HealthCheckRequest },
+  callback: grpc.sendUnaryData<HealthCheckResponse>,
+): void {
+  if (SERVICES.has(call.request.service)) callback(null, { status: statusNow(broker) })
+  else callback({ code: grpc.status.NOT_FOUND, details: `no service named ${call.request.service}` })
 }
 
-function watch(broker: Broker, call: grpc.ServerWritableStream<HealthCheckRequest, HealthCheckResponse>): void {
+export function watchHealth(broker: Broker, call: grpc.ServerWritableStream<HealthCheckRequest, HealthCheckResponse>): void {
   if (!SERVICES.has(call.request.service)) {
     call.write({ status: ServingStatus.SERVICE_UNKNOWN })
     return

@@ -11,7 +11,7 @@ import type { Broker } from '../../../broker.ts'
 import { produce } from '../../../records/operations/produce.ts'
 import type { StreamCall } from '../../stream-call.ts'
 import { watchEnds } from '../../stream-ends.ts'
-import { decodeProduceRequest, encodeProduceResults } from './log-codec.ts'
+import { decodeProduceRequest, encodeProduceResults } from '../../../api/log-codec.ts'
 
 export class ProduceStream {
   readonly #broker: Broker

@@ -1,10 +1,9 @@
 /** The `Quorum` service, which receives Raft messages from the other controllers. */
-import type * as grpc from '@grpc/grpc-js'
+import * as grpc from '@grpc/grpc-js'
 import { messageFromWire } from '../../../../controller/quorum/quorum-codec.ts'
 import type { QuorumReceiver } from '../../../../controller/quorum/quorum-transport.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import type { QuorumMessage, QuorumServer } from '../../../../protocol/gen/tidemark/v1/quorum.ts'
-import { grpcJs } from '../grpc-js.ts'
 import { statusOf } from '../status.ts'
 
 /** The size limit of a Raft snapshot. A snapshot whose declared size is larger is rejected. */
@@ -16,7 +15,7 @@ export function createQuorumService(receiver: () => QuorumReceiver | undefined):
     send(call, callback) {
       // Send the response headers immediately. Until they arrive, the sender's grpc-js retains every message for a retry, and each message
       // keeps a whole slab of the Node.js buffer pool in memory.
-      call.sendMetadata(new (grpcJs().Metadata)())
+      call.sendMetadata(new grpc.Metadata())
       const pieces = new SnapshotPieces()
       let isEnded = false
       const end = (error: unknown): void => {

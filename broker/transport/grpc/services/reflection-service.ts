@@ -8,9 +8,9 @@ import {
   type ServerReflectionResponse as Response,
   ServerReflectionService,
 } from '../../../../protocol/gen/grpc/reflection/v1/reflection.ts'
-import { NODE_SERVICES } from '../../../../protocol/gen/node-services.ts'
+import { DEFINITIONS } from '../../../../protocol/gen/definitions.ts'
 import { ApiDescriptors } from '../../../../protocol/grpc/api-descriptors.ts'
-import { decodable } from '../requests.ts'
+import { decodable, isForNodes } from '../requests.ts'
 
 /** Older tools support only `v1alpha`. Both versions use the same messages. */
 const VERSIONS = ['v1', 'v1alpha']
@@ -18,7 +18,7 @@ const VERSIONS = ['v1', 'v1alpha']
 /** The services that are omitted from the service list: those that only nodes call, and reflection itself. */
 const HIDDEN: ReadonlySet<string> = new Set([
   'grpc.reflection.v1.ServerReflection',
-  ...Object.keys(NODE_SERVICES).map((name) => `tidemark.v1.${name}`),
+  ...Object.values(DEFINITIONS).flatMap(({ path }) => (isForNodes(path) ? path.slice(1, path.lastIndexOf('/')) : [])),
 ])
 
 type MessageResponse = NonNullable<Response['messageResponse']>

@@ -28,7 +28,6 @@ export async function handleConsumerGroupHeartbeat(
 ): Promise<Draft<typeof CONSUMER_GROUP_HEARTBEAT.response>> {
   const { memberEpoch } = request
   try {
-    await broker.lazyGroups.load()
     const result = await kafkaHeartbeat(context, broker, {
       group: request.groupId,
       memberId: version < CLIENT_MEMBER_ID_SINCE && memberEpoch === 0 && request.memberId === '' ? undefined : request.memberId,
@@ -77,7 +76,6 @@ export async function handleConsumerGroupDescribe(
   { groupIds, includeAuthorizedOperations }: Message<typeof CONSUMER_GROUP_DESCRIBE.request>,
 ): Promise<Draft<typeof CONSUMER_GROUP_DESCRIBE.response>> {
   try {
-    await broker.lazyGroups.load()
     const described = await describeGroups(context, broker, { groups: groupIds, withoutLag: true })
     const operationsOn = (group: string) => (includeAuthorizedOperations ? authorizedOperations(context.access, 'group', group) : undefined)
     return { groups: described.map((one) => ({ ...toDescribedGroup(one), authorizedOperations: operationsOn(one.group) })) }

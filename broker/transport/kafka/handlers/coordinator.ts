@@ -5,7 +5,7 @@ import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { FIND_COORDINATOR } from '../schemas/metadata.ts'
-import { loadTransactionHandlers } from './lazy-transactions.ts'
+import { findCoordinators as findTransactionCoordinators } from './transactions.ts'
 
 type Response = Draft<typeof FIND_COORDINATOR.response>
 
@@ -39,13 +39,12 @@ function noCoordinator(key: string): Coordinator {
 
 async function findByType(call: KafkaCall, keyType: number, keys: readonly string[]): Promise<Coordinator[]> {
   if (keyType === GROUP_KEY) return findForGroups(call, keys)
-  if (keyType === TRANSACTION_KEY) return (await loadTransactionHandlers(call.broker)).findCoordinators(call, keys)
+  if (keyType === TRANSACTION_KEY) return findTransactionCoordinators(call, keys)
   return keys.map((key) => ({ ...noCoordinator(key), ...UNKNOWN_KEY_TYPE }))
 }
 
 async function findForGroups({ broker, context }: KafkaCall, groups: readonly string[]): Promise<Coordinator[]> {
   try {
-    await broker.lazyGroups.load()
     return (await findCoordinators(context, broker, groups)).map(coordinatorOf)
   } catch (error) {
     const refusal = refusalOf(TidemarkError.from(error))

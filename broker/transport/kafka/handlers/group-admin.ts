@@ -31,7 +31,6 @@ export async function handleListGroups(
   { statesFilter, typesFilter }: Message<typeof LIST_GROUPS.request>,
 ): Promise<Draft<typeof LIST_GROUPS.response>> {
   try {
-    await broker.lazyGroups.load()
     const { groups, loadingPartitions } = await listGroups(context, broker, [])
     const found = groups.map(({ group, state, type, protocolType }) => ({
       groupId: group,
@@ -68,7 +67,6 @@ export async function handleDescribeGroups(
   { groups, includeAuthorizedOperations }: Message<typeof DESCRIBE_GROUPS.request>,
 ): Promise<Draft<typeof DESCRIBE_GROUPS.response>> {
   try {
-    await broker.lazyGroups.load()
     const described = await describeGroups(context, broker, { groups, withoutLag: true })
     const operationsOn = (group: string) => (includeAuthorizedOperations ? authorizedOperations(context.access, 'group', group) : undefined)
     return { groups: described.map((one) => ({ ...toDescribedGroup(one), authorizedOperations: operationsOn(one.group) })) }
@@ -116,7 +114,6 @@ export async function handleDeleteGroups(
   { groupsNames }: Message<typeof DELETE_GROUPS.request>,
 ): Promise<Draft<typeof DELETE_GROUPS.response>> {
   try {
-    await broker.lazyGroups.load()
     const results = await deleteGroupsOfAnyType(context, broker, groupsNames)
     return { results: results.map(({ group, error }) => ({ groupId: group, errorCode: error ? groupCodeOf(error) : KAFKA_CODE.none })) }
   } catch (error) {

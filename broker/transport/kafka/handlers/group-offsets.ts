@@ -30,7 +30,6 @@ export async function handleOffsetCommit(
 ): Promise<CommitResponse> {
   try {
     const partitions = commitsOf(topics)
-    await broker.lazyGroups.load()
     const results = await commitOffsets(context, broker, {
       group: groupId,
       memberId: memberId || undefined,
@@ -109,7 +108,6 @@ async function fetchGroup(
   requireStable: boolean,
 ): Promise<Fetched> {
   try {
-    await broker.lazyGroups.load()
     const requested = (topics ?? []).flatMap(({ name, partitionIndexes }) =>
       partitionIndexes.map((partition) => ({ topic: name, topicId: undefined, partition, assignedEpoch: 0 })),
     )
@@ -155,7 +153,6 @@ export async function handleOffsetDelete(
   { groupId, topics }: Message<typeof OFFSET_DELETE.request>,
 ): Promise<Draft<typeof OFFSET_DELETE.response>> {
   try {
-    await broker.lazyGroups.load()
     const selection = topics.flatMap(({ name, partitions }) =>
       partitions.length === 0 ? [] : [{ topic: name, partitions: partitions.map(({ partitionIndex }) => partitionIndex) }],
     )

@@ -33,7 +33,6 @@ export async function handleJoinGroup(
   const { groupId, memberId, groupInstanceId, sessionTimeoutMs, rebalanceTimeoutMs, protocolType, protocols } = request
   const empty = { protocolName: version < NULL_PROTOCOL_SINCE ? '' : null, leader: '', memberId, members: [] }
   try {
-    await broker.lazyGroups.load()
     const joining = {
       group: groupId,
       memberId,
@@ -85,7 +84,6 @@ export async function handleSyncGroup(
   try {
     if (version >= SYNC_PROTOCOL_SINCE && (protocolType === null || protocolName === null))
       throw new TidemarkError('INCONSISTENT_GROUP_PROTOCOL', 'the SyncGroup request has no protocol type or protocol name')
-    await broker.lazyGroups.load()
     const result = await syncGroup(context, broker, {
       group: groupId,
       generation: generationId,
@@ -106,7 +104,6 @@ export async function handleHeartbeat(
   { groupId, generationId, memberId, groupInstanceId }: Message<typeof HEARTBEAT.request>,
 ): Promise<Draft<typeof HEARTBEAT.response>> {
   try {
-    await broker.lazyGroups.load()
     await heartbeatGroup(context, broker, { group: groupId, generation: generationId, memberId, instanceId: groupInstanceId ?? '' })
     return { errorCode: KAFKA_CODE.none }
   } catch (error) {
@@ -120,7 +117,6 @@ export async function handleLeaveGroup(
 ): Promise<Draft<typeof LEAVE_GROUP.response>> {
   const leaving = version < BATCHED_LEAVE_SINCE ? [{ memberId, groupInstanceId: null }] : members
   try {
-    await broker.lazyGroups.load()
     const errors = await leaveGroup(context, broker, {
       group: groupId,
       members: leaving.map((one) => ({ memberId: one.memberId, instanceId: one.groupInstanceId ?? '' })),

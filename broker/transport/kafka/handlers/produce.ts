@@ -34,8 +34,8 @@ import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { PRODUCE } from '../schemas/data.ts'
 import { BacklogHold, HOLD_POLL_MS } from '../../../backlogs/operations/backlog-hold.ts'
-import { loadTransactionHandlers } from './lazy-transactions.ts'
 import { endpointsOf, leaderOf } from './nodes.ts'
+import { registerProduce } from './transactions.ts'
 
 type Request = Message<typeof PRODUCE.request>
 type Response = Draft<typeof PRODUCE.response>
@@ -128,7 +128,7 @@ function whenRegistered(
   const register = async (): Promise<void> => {
     if (transactionalId === null)
       throw new TidemarkError('TRANSACTIONAL_ID_AUTHORIZATION_FAILED', 'a transactional batch needs a transactional id in its request')
-    const registered = await (await loadTransactionHandlers(call.broker)).registerProduce(call, transactionalId, partitions)
+    const registered = await registerProduce(call, transactionalId, partitions)
     if ('error' in registered) reject(registered.error, registered.errorCode)
     else if (call.context.signal.aborted) reject(new TidemarkError('CANCELLED', 'the connection has closed'))
     else cancel = admit(registered)

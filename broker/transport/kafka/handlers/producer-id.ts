@@ -8,7 +8,7 @@ import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { INIT_PRODUCER_ID } from '../schemas/data.ts'
-import { loadTransactionHandlers } from './lazy-transactions.ts'
+import { initTransactionalProducer } from './transactions.ts'
 
 export async function handleInitProducerId(
   call: KafkaCall,
@@ -18,7 +18,7 @@ export async function handleInitProducerId(
   const { transactionalId, producerId, producerEpoch } = request
   // A producer that already had an id must send both its id and its epoch. Without a transactional id, it gets a new id regardless.
   if (producerId < 0 !== producerEpoch < 0) return { errorCode: KAFKA_CODE.invalidRequest }
-  if (transactionalId !== null) return (await loadTransactionHandlers(broker)).initTransactionalProducer(call, transactionalId, request)
+  if (transactionalId !== null) return initTransactionalProducer(call, transactionalId, request)
   try {
     return { errorCode: KAFKA_CODE.none, ...(await initProducer(context, broker)) }
   } catch (error) {

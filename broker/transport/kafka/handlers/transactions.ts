@@ -135,7 +135,6 @@ export async function handleTxnOffsetCommit(
     return registrationCodeOf(error, version, ABORTABLE_SINCE.txnOffsetCommit, retryCode)
   }
   try {
-    await broker.lazyGroups.load()
     const results = await stageKafkaOffsets(context, broker, {
       transactionalId,
       producerId,

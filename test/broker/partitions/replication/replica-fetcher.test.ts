@@ -167,7 +167,7 @@ it('a stream opened after the node has closed its connections fails without affe
   channels.close()
   const channel = new NetworkReplicaChannel({
     addressOf: () => ({ host: '127.0.0.1', port: 1 }),
-    channels: async () => channels,
+    channels,
     credentials: undefined,
   })
   const broken = new Promise((resolve) => channel.open(2, { received() {}, broken: resolve }))

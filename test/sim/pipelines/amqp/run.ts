@@ -74,8 +74,7 @@ async function declareQueues(cluster: SimCluster): Promise<void> {
 async function injectFaults(cluster: SimCluster, storms: number): Promise<number> {
   const chance = streamOf(cluster.seed, 'pauses')
   const faults = new Faults(cluster, streamOf(cluster.seed, 'faults'), FAULTS)
-  const isWriting = (): boolean =>
-    cluster.nodes.some(({ life }) => (life?.inside?.broker()?.lazyExchanges.present?.usage.unwrittenBytes ?? 0) > 0)
+  const isWriting = (): boolean => cluster.nodes.some(({ life }) => (life?.inside?.broker()?.exchanges.usage.unwrittenBytes ?? 0) > 0)
   for (let storm = 0; storm < storms; storm++) {
     await cluster.advance(between(chance, 500, 3000))
     await cluster.until(isWriting, 1000)
@@ -123,7 +122,7 @@ function leftovers({ image: { topology }, nodes }: SimCluster): string[] {
     sessions: 0,
     'bytes of messages': 0,
   }
-  for (const { sessions, memoryBytes, usage } of nodes.flatMap(({ life }) => life?.inside?.broker()?.lazyExchanges.present ?? [])) {
+  for (const { sessions, memoryBytes, usage } of nodes.flatMap(({ life }) => life?.inside?.broker()?.exchanges ?? [])) {
     counts.sessions += sessions.size
     counts['bytes of messages'] += memoryBytes + usage.unwrittenBytes + usage.uncommittedBytes
   }

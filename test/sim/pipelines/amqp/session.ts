@@ -1,6 +1,5 @@
 /** A client's session with one channel. It takes the place of a transport, so it runs in the node's process, and pauses and dies with it. */
 // Preload lazily imported modules, because loading one from the real disk during a run takes real time.
-import '../../../../broker/exchanges/exchanges.ts'
 import { textField } from '../../../../broker/exchanges/operations/text-fields.ts'
 import type { FieldValue } from '../../../../broker/exchanges/message.ts'
 import { ExchangeError } from '../../../../broker/exchanges/operations/exchange-error.ts'
@@ -8,9 +7,6 @@ import { encodeProperties } from '../../../../broker/exchanges/operations/field-
 import { openSession } from '../../../../broker/exchanges/operations/open-session.ts'
 import type { Channel, DeclaredQueue, Delivery, QueueDeclaration, Session } from '../../../../broker/exchanges/session-types.ts'
 import { nodeContext } from '../../../../broker/records/node-context.ts'
-import '../../../../broker/transport/grpc/services/exchange-nodes-service.ts'
-import '../../../../controller/metadata/alter-topology.ts'
-import '../../../../protocol/gen/tidemark/v1/exchange_nodes.ts'
 import type { NodeRun } from '../../../../protocol/gen/tidemark/v1/topology.ts'
 import '../../job-modules.ts'
 import type { SimNode } from '../../node.ts'
@@ -57,7 +53,7 @@ export class SimSession {
     if (life === undefined || broker === undefined || !isUp || life.process.isPaused) throw new Error(`node ${nodeId} is down`)
     const events = { blocked: () => {}, failed: (error: ExchangeError) => opened.close(error) }
     const session = await openSession(nodeContext(broker, name), broker, '/', events)
-    const opened: SimSession = new SimSession(name, broker.lazyExchanges.loaded.topology.thisNode, life.process, session)
+    const opened: SimSession = new SimSession(name, broker.exchanges.topology.thisNode, life.process, session)
     return opened
   }
 

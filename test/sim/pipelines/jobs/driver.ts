@@ -153,7 +153,7 @@ export class JobsDriver {
   }
 
   get #coordinators(): QueueCoordinator[] {
-    return this.#cluster.nodes.flatMap(({ life, isUp }) => (isUp && life?.inside?.broker()?.lazyQueues.present?.coordinator) || [])
+    return this.#cluster.nodes.flatMap(({ life, isUp }) => (isUp && life?.inside?.broker()?.queues.coordinator) || [])
   }
 
   #statesOf(topic: string): QueueState[] {

@@ -1,15 +1,8 @@
 /** A source cluster and a target cluster on one virtual clock. Advancing the target runs both, and checks the invariants of both. */
 // Preload lazily imported modules, because loading one from the real disk during a run takes real time.
 import 're2js'
-import '../../../../broker/mirrors/mirrors.ts'
-import '../../../../broker/mirrors/operations/promote.ts'
-import '../../../../broker/mirrors/operations/verify.ts'
-import '../../../../broker/transport/grpc/services/mirror-services.ts'
 import { kafkaSource } from '../../../../broker/transport/kafka/source/kafka-source.ts'
 import '../../../../client/admin/mirror-calls.ts'
-import '../../../../controller/metadata/mirrors.ts'
-import '../../../../protocol/gen/tidemark/v1/mirror_nodes.ts'
-import '../../../../protocol/gen/tidemark/v1/mirrors.ts'
 import { type ClusterOptions, SimCluster } from '../../cluster.ts'
 import '../../job-modules.ts'
 import { addressOf } from '../../node.ts'

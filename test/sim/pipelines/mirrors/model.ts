@@ -122,7 +122,7 @@ export class MirrorModel {
   /** A group could move at any time, so no local offset may ever be past a record that the group has not processed. */
   #checkOffsets(): void {
     const { nodes, oracles } = this.#clusters.target
-    const shards = nodes.flatMap(({ isUp, life }) => (isUp ? (life?.inside?.broker()?.lazyGroups.present?.shards() ?? []) : []))
+    const shards = nodes.flatMap(({ isUp, life }) => (isUp ? (life?.inside?.broker()?.groups.shards() ?? []) : []))
     for (const [group, processed] of Object.entries(this.processed)) {
       for (const [key, { topic, offset }] of shards.flatMap(({ entities }) => [...(entities.get(group)?.state.offsets ?? [])])) {
         const [topicId, partition] = [topicIdOf(key), partitionOf(key)]

@@ -34,7 +34,7 @@ export class Auditor {
     const { cluster } = site
     const isWriting = (): boolean =>
       cluster.nodes.some(({ life }) => {
-        const usage = life?.inside?.broker()?.lazyExchanges.present?.usage
+        const usage = life?.inside?.broker()?.exchanges.usage
         return usage !== undefined && usage.unwrittenBytes + usage.uncommittedBytes > 0
       })
     await this.#world.until(`${site.name} recovers`, () => cluster.isWhole && site.fullDiskCount === 0 && !isWriting())

@@ -1,0 +1,13 @@
+/** Previews of destructive changes, and their confirmation. */
+import { ALTER_CONFIGS, group, topic } from '../access/required-permissions.ts'
+import type { Broker } from '../broker.ts'
+import { alterTopic } from '../previews/operations/alter-topic.ts'
+import { deleteTopic } from '../previews/operations/delete-topic.ts'
+import { purgeQueue } from '../previews/operations/purge-queue.ts'
+import type { MethodTable } from '../records/method.ts'
+
+export const PREVIEW_METHODS: MethodTable<Broker, 'Previews'> = {
+  'Previews/DeleteTopic': { permissions: [topic('delete')], reportsVersion: true, run: deleteTopic },
+  'Previews/AlterTopic': { permissions: ALTER_CONFIGS, reportsVersion: true, run: alterTopic },
+  'Previews/PurgeQueue': { permissions: [group('delete'), topic('read')], run: purgeQueue },
+}

@@ -1,0 +1,156 @@
+/** Encodes and decodes the calls from a partition leader to the queue coordinator. */
+import type {
+  DecideJobsRequest,
+  DecideJobsResponse,
+  ListQueueStatesResponse,
+  RescannedRange,
+} from '../../protocol/gen/tidemark/v1/queue_coordinator.ts'
+import type { JobOrder } from '../../protocol/gen/tidemark/v1/queues.ts'
+import { ORDERINGS } from '../../protocol/jobs/queue-policy.ts'
+import type { ScannedRange } from '../queues/state/intake.ts'
+import { NO_TOTALS, type QueueId } from '../queues/state/queue-state.ts'
+import type { QueueListing } from '../queues/coordinator/queue-summary.ts'
+import type { RoundRequest, RoundResponse } from '../queues/state/round.ts'
+import { decodeSettlement, encodeSettlement } from './queue-codec.ts'
+
+export interface DecideRequest {
+  readonly topic: string
+  readonly place: QueueId
+  readonly request: RoundRequest
+}
+
+export function encodeDecideRequest(topic: string, place: QueueId, request: RoundRequest): DecideJobsRequest {
+  const { leader, calls, scanned, rescanned, hasMixedOrdering = false, logStartOffset, round, policy } = request
+  return {
+    ...place,
+    topic,
+    gaps: request.gaps,
+    calls: calls.map(({ worker, settlements, wanted, retirement, retryNow = false, reportsResults = false }) => ({
+      worker,
+      reportsResults,
+      retryNow,
+      retirement,
+      settlements: settlements.map(encodeSettlement),
+      maxJobs: wanted.max,
+      leaseMs: wanted.leaseMs,
+      attemptsMax: wanted.attemptsMax,
+      reportsStart: wanted.reportsStart ?? false,
+    })),
+    seenFrom: scanned.from,
+    seenUpTo: scanned.upTo,
+    offsets: scanned.jobs.map(({ offset }) => offset),
+    keys: scanned.jobs.some(({ key }) => key !== 0) ? scanned.jobs.map(({ key }) => key) : [],
+    ...latestKeysOf(scanned),
+    options: optionsOf(scanned),
+    isDedupeFull: request.isDedupeFull,
+    filtered: [...(scanned.filtered ?? [])],
+    policy: policy && { ...policy, order: ORDERINGS.indexOf(policy.ordering) as JobOrder },
+    logStartOffset,
+    leaderEpoch: leader?.epoch,
+    inheritedEpoch: leader?.inherited?.epoch,
+    inheritedUpTo: leader?.inherited?.upTo ?? 0,
+    round,
+    hasMixedOrdering,
+    fromEnd: request.fromEnd,
+    endOffset: request.endOffset,
+    concurrency: request.concurrency,
+    pool: request.pool,
+    advance: request.advance,
+    rescanned: rescanned && {
+      from: rescanned.from,
+      upTo: rescanned.upTo,
+      offsets: rescanned.jobs.map(({ offset }) => offset),
+      keys: rescanned.jobs.map(({ key }) => key),
+      ...latestKeysOf(rescanned),
+      options: optionsOf(rescanned),
+    },
+  }
+}
+
+function optionsOf({ jobs }: ScannedRange): RescannedRange['options'] {
+  return jobs.map(({ options }, index) => options && { ...options, index }).filter((options) => options !== undefined)
+}
+
+function latestKeysOf({ jobs }: ScannedRange): Pick<RescannedRange, 'digests' | 'redriveDistances'> {
+  if (!jobs.some(({ digest }) => digest !== undefined)) return { digests: [], redriveDistances: [] }
+  const redriveDistances = jobs.some((job) => job.redriveDistance) ? jobs.map((job) => job.redriveDistance ?? 0) : []
+  return { digests: jobs.map(({ digest = '' }) => digest), redriveDistances }
+}
+
+export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
+  const { group, topic, topicId, partition, calls, seenFrom, seenUpTo, offsets, keys, options, redriveDistances, logStartOffset } = message
+  const { leaderEpoch, inheritedEpoch, inheritedUpTo, round, rescanned, hasMixedOrdering, digests, filtered, policy } = message
+  const inherited = inheritedEpoch === undefined ? undefined : { epoch: inheritedEpoch, upTo: inheritedUpTo }
+  return {
+    topic,
+    place: { group, topicId, partition },
+    request: {
+      calls: calls.map(({ worker, settlements, maxJobs, leaseMs, attemptsMax, retryNow, retirement, reportsStart, reportsResults }) => ({
+        worker,
+        reportsResults,
+        retryNow,
+        retirement,
+        settlements: settlements.map(decodeSettlement),
+        wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart },
+      })),
+      scanned: { ...decodeRange({ from: seenFrom, upTo: seenUpTo, offsets, keys, digests, options, redriveDistances }), filtered },
+      gaps: message.gaps,
+      isDedupeFull: message.isDedupeFull,
+      policy: policy && { ...policy, ordering: ORDERINGS[policy.order as 0 | 1 | 2] ?? 'key' },
+      rescanned: rescanned && decodeRange(rescanned),
+      hasMixedOrdering,
+      fromEnd: message.fromEnd,
+      endOffset: message.endOffset,
+      concurrency: message.concurrency,
+      pool: message.pool,
+      advance: message.advance,
+      logStartOffset,
+      leader: leaderEpoch === undefined ? undefined : { epoch: leaderEpoch, inherited },
+      round,
+    },
+  }
+}
+
+function decodeRange({ from, upTo, offsets, keys, digests, options, redriveDistances }: RescannedRange): ScannedRange {
+  const byIndex = new Map(options.map((one) => [one.index, one]))
+  const jobs = offsets.map((offset, at) => ({ offset, key: keys[at] ?? 0, digest: digests[at] || undefined, options: byIndex.get(at) }))
+  return {
+    from,
+    upTo,
+    jobs: redriveDistances.length === 0 ? jobs : jobs.map((job, at) => ({ ...job, redriveDistance: redriveDistances[at] })),
+  }
+}
+
+export function encodeListing({ queues, filters, loadedShards = [] }: QueueListing): ListQueueStatesResponse {
+  return {
+    queues: queues.map((queue) => ({ ...queue, warnings: [...queue.warnings] })),
+    filters: filters.map((filter) => ({ ...filter, conditions: [...filter.conditions] })),
+    loaded: { partitions: [...loadedShards] },
+  }
+}
+
+export function decodeListing({ queues, filters, loaded }: ListQueueStatesResponse): QueueListing {
+  return { queues: queues.map((queue) => ({ ...queue, totals: queue.totals ?? NO_TOTALS })), filters, loadedShards: loaded?.partitions }
+}
+
+export function encodeDecided({ answers, readyCount, ...status }: RoundResponse): DecideJobsResponse {
+  return {
+    ...status,
+    answers: answers.map(({ lost, blocked = [], cancelled = [], leased }) => ({
+      lost: [...lost],
+      blocked: [...blocked],
+      cancelled: [...cancelled],
+      leases: [...leased],
+    })),
+    ready: readyCount,
+  }
+}
+
+export function decodeDecided({ answers, ready, nextChangeMs, ...status }: DecideJobsResponse): RoundResponse {
+  return {
+    ...status,
+    answers: answers.map(({ leases, ...refused }) => ({ ...refused, leased: leases })),
+    readyCount: ready,
+    nextChangeMs,
+  }
+}
