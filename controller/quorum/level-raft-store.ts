@@ -350,20 +350,10 @@ class LevelRaftStore implements RaftStore {
   }
 }
 
-/** Imports `level` on demand. It is an optional native dependency, which applications that keep no data on disk do not need. */
-async function loadLevel(): Promise<typeof import('level')> {
-  try {
-    return await import('level')
-  } catch (cause) {
-    const [reason] = String(isError(cause) ? cause.message : cause).split('\n')
-    const message = `storing data on disk requires the package level, which failed to load (${reason}): run \`npm install level\``
-    throw new TidemarkError('DATA_DIR_INVALID', message, { cause })
-  }
-}
-
 async function openDatabase(store: string, name: string): Promise<Database> {
   const path = `${store}/${name}`
-  const { Level } = await loadLevel()
+  // Imported here, so that a node in memory loads no native code.
+  const { Level } = await import('level')
   const database: Database = new Level(path, { keyEncoding: 'utf8', valueEncoding: 'buffer' })
   try {
     await database.open()

@@ -20,7 +20,6 @@ export const MODULES: Readonly<Record<string, Module>> = {
     modules: ['log', 'controller', 'schemas', 'protocol', 'runtime'],
     packages: [
       '@grpc/grpc-js',
-      '@grpc/reflection',
       'croner',
       'ipaddr.js',
       'jose',

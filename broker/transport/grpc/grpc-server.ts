@@ -12,7 +12,6 @@ import type { BudgetRuntime } from '../receive-budget.ts'
 import { ARRIVED_AT_HEADER } from './calls.ts'
 import { boundRequestMemory } from './request-memory.ts'
 import { refuseUndecodable } from './requests.ts'
-import { sendWithoutCopy } from './zero-copy-responses.ts'
 
 export interface GrpcServer {
   readonly server: grpc.Server
@@ -51,7 +50,7 @@ export function createGrpcServer(
     'grpc.max_connection_idle_ms': limits.idleTimeoutMs,
     // Channelz would keep an unused trace of every connection and call.
     'grpc.enable_channelz': 0,
-    interceptors: [sendWithoutCopy, boundRequestMemory(limits, runtime), ...admission, refuseUndecodable],
+    interceptors: [boundRequestMemory(limits, runtime), ...admission, refuseUndecodable],
   })
   widenStreamWindow(server, limits.flowControlWindowBytes)
   const injectors = Array.from({ length: portCount }, () => server.createConnectionInjector(grpc.ServerCredentials.createInsecure()))
