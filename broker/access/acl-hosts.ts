@@ -1,7 +1,7 @@
 /** The host of an ACL: `*`, an IP address, or a network in CIDR notation. Addresses are compared by value, not by spelling. */
+import { LRUCache } from 'lru-cache'
 import { isIP } from 'node:net'
 import ipaddr from 'ipaddr.js'
-import { BoundedCache } from '../../runtime/bounded-cache.ts'
 
 /** An address is a network with all of its bits. */
 interface Network {
@@ -16,7 +16,7 @@ const HOST = /^\[?(?<address>[\da-f:.]+)(?:%(?<zone>[\w.-]+))?\]?(?:\/(?<bits>\d
 /** The length of the prefix `::ffff:` of an IPv4-mapped IPv6 address. */
 const MAPPED_PREFIX_BITS = 96
 
-const networks = new BoundedCache<string, Network>(10_000)
+const networks = new LRUCache<string, Network>({ max: 10_000 })
 
 export function isAddressOrNetwork(host: string): boolean {
   return networkOf(host) !== undefined

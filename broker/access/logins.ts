@@ -8,12 +8,12 @@
  * at a time and do not slow down authenticated clients. Verified passwords are cached by digest.
  */
 import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
+import { LRUCache } from 'lru-cache'
 import { type AccessChange, type AccessEntry, accessKey } from '../../controller/metadata/access.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { revocationOf } from '../../controller/metadata/revoked-sessions.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { ITERATIONS_MIN, SALT_BYTES, SCRAM_MECHANISMS, type ScramMechanism, saltPassword } from '../../protocol/scram.ts'
-import { BoundedCache } from '../../runtime/bounded-cache.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import type { Login } from './access-control.ts'
@@ -81,7 +81,7 @@ export class Logins {
   /** API tokens and access keys, keyed by digest. Logins share the image's entry, which makes the revocation check an identity comparison. */
   readonly #tokens = new Map<string, TokenEntry>()
   /** Maps the digest of a verified user and password to the credential that it matched. */
-  readonly #verified = new BoundedCache<string, Secrets>(VERIFIED_MAX)
+  readonly #verified = new LRUCache<string, Secrets>({ max: VERIFIED_MAX })
   /**
    * The rate limit on failed authentication attempts. Maps each IP address to the monotonic time at which its failure count has decayed to
    * zero.

@@ -4,8 +4,8 @@
  *
  * The RE2 engine is loaded on first use.
  */
+import { LRUCache } from 'lru-cache'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { BoundedCache } from '../../runtime/bounded-cache.ts'
 import { thrownMessage } from '../../runtime/identity.ts'
 import { invariant } from '../../runtime/invariant.ts'
 
@@ -31,7 +31,7 @@ interface Matcher {
 export class TopicPatterns {
   #engine: Engine | undefined
   /** The compiled patterns. */
-  readonly #matchers = new BoundedCache<string, Matcher>(PATTERNS_MAX)
+  readonly #matchers = new LRUCache<string, Matcher>({ max: PATTERNS_MAX })
 
   /** Loads the RE2 engine. Must be awaited before `check` or `matches`. */
   async load(): Promise<void> {

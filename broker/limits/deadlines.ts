@@ -4,7 +4,7 @@
  * The deadlines form a binary heap, and the timer is armed for the earliest. Removal is lazy: an entry stays in the heap until it reaches
  * the top, or until more than half of the entries are removed ones.
  */
-import { MinHeap } from '../../runtime/min-heap.ts'
+import TinyQueue from 'tinyqueue'
 import type { Clock, Timer, Timers } from '../../runtime/runtime.ts'
 
 export interface Deadline {
@@ -16,14 +16,16 @@ export interface Deadline {
 
 interface Entry {
   readonly deadline: Deadline
-  readonly order: number
+  readonly atMs: number
   removed: boolean
 }
+
+const byTime = (a: Entry, b: Entry): number => a.atMs - b.atMs
 
 export class Deadlines {
   readonly #clock: Clock
   readonly #timers: Timers
-  readonly #heap = new MinHeap<Entry>()
+  #heap = new TinyQueue([], byTime)
   readonly #entries = new Map<Deadline, Entry>()
   #timer: Timer | undefined
   /** When the timer fires, or infinity if it is not armed. */
@@ -39,9 +41,9 @@ export class Deadlines {
   }
 
   add(deadline: Deadline): void {
-    const entry = { deadline, order: deadline.atMs, removed: false }
+    const entry = { deadline, atMs: deadline.atMs, removed: false }
     this.#entries.set(deadline, entry)
-    this.#heap.add(entry)
+    this.#heap.push(entry)
     if (deadline.atMs < this.#armedForMs) this.#arm(deadline.atMs)
   }
 
@@ -50,7 +52,8 @@ export class Deadlines {
     if (entry === undefined) return
     entry.removed = true
     this.#entries.delete(deadline)
-    if (this.#heap.size > 64 && this.#entries.size * 2 < this.#heap.size) this.#heap.retain(({ removed }) => !removed)
+    if (this.#heap.length > 64 && this.#entries.size * 2 < this.#heap.length)
+      this.#heap = new TinyQueue([...this.#entries.values()], byTime)
     if (this.#entries.size === 0) this.#disarm()
   }
 
@@ -69,20 +72,20 @@ export class Deadlines {
     this.#timer?.cancel()
     this.#timer = undefined
     this.#armedForMs = Number.POSITIVE_INFINITY
-    this.#heap.clear()
+    this.#heap = new TinyQueue([], byTime)
   }
 
   #fire(): void {
     this.#timer = undefined
     this.#armedForMs = Number.POSITIVE_INFINITY
     const nowMs = this.#clock.monotonic()
-    for (let first = this.#heap.first; first !== undefined && (first.removed || first.deadline.atMs <= nowMs); first = this.#heap.first) {
-      this.#heap.removeFirst()
+    for (let first = this.#heap.peek(); first !== undefined && (first.removed || first.deadline.atMs <= nowMs); first = this.#heap.peek()) {
+      this.#heap.pop()
       if (first.removed) continue
       this.#entries.delete(first.deadline)
       first.deadline.expired()
     }
-    const next = this.#heap.first
+    const next = this.#heap.peek()
     if (next !== undefined && next.deadline.atMs < this.#armedForMs) this.#arm(next.deadline.atMs)
   }
 }

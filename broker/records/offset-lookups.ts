@@ -2,12 +2,12 @@
  * Looks up record offsets and timestamps in this node's logs. One scrape of `/metrics` requests the oldest record of every lagging queue
  * and group, so lookups have limited concurrency, decode no records, and share their results.
  */
+import { LRUCache } from 'lru-cache'
 import { freeRead } from '../../log/read-memory.ts'
 import type { TimedOffset } from '../../log/segments/time-lookup.ts'
 import { codecOf, readAttributes, readLastOffset } from '../../protocol/records/batch-header.ts'
 import { scanBatch } from '../../protocol/records/record-scanner.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
-import { BoundedCache } from '../../runtime/bounded-cache.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
 import { readPartition } from '../partitions/log-reads.ts'
@@ -28,7 +28,7 @@ export class OffsetLookups {
    * Caches the lookups of `recordAt`, oldest first. It holds lookups in progress and completed ones whose result cannot change. Compacted
    * topics are not cached.
    */
-  readonly #results = new BoundedCache<string, Lookup>(RESULTS_MAX)
+  readonly #results = new LRUCache<string, Lookup>({ max: RESULTS_MAX })
 
   constructor(memory: ReadMemory) {
     this.#memory = memory

@@ -2,6 +2,7 @@
  * Offset lookups in partitions that have had transactions. Markers and aborted records occupy offsets and have timestamps, so neither
  * offset arithmetic nor the time index gives the result. These lookups read the batches instead.
  */
+import { LRUCache } from 'lru-cache'
 import { abortedLookup, readWithAborted } from '../../log/transactions/committed-reads.ts'
 import { freeRead } from '../../log/read-memory.ts'
 import type { TimedOffset } from '../../log/segments/time-lookup.ts'
@@ -20,7 +21,6 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { countOffsets, stepBack } from '../../protocol/records/offset-gaps.ts'
 import { scanBatch } from '../../protocol/records/record-scanner.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
-import { BoundedCache } from '../../runtime/bounded-cache.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
 import { isColdRead, READ_STEP_BYTES } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'
@@ -78,7 +78,7 @@ export class TransactionalLookups {
   readonly #memory: ReadMemory
   readonly #runLimited: RunLimited
   /** The counts by start offset. With them, repeated lag lookups read a long aborted range only once. */
-  readonly #tallies = new BoundedCache<string, Promise<Tally>>(TALLIES_MAX)
+  readonly #tallies = new LRUCache<string, Promise<Tally>>({ max: TALLIES_MAX })
 
   constructor(memory: ReadMemory, runLimited: RunLimited) {
     this.#memory = memory

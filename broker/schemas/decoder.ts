@@ -1,10 +1,10 @@
 /** Converts framed keys and values to JSON text: finds their schemas, and sends them to the decoding thread in chunks. */
 import { hash } from 'node:crypto'
+import { LRUCache } from 'lru-cache'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { nextTurn } from '../../runtime/turns.ts'
 import { type Frame, isJsonContainer, type SchemaId } from '../../schemas/framing.ts'
 import type { Decoded, DecodeOptions, FrameDecoder } from '../records/framed-records.ts'
-import { BoundedCache } from '../../runtime/bounded-cache.ts'
 import type { RegistryDeps } from './operations/registry.ts'
 import { type FoundSchema, type Lookup, SchemaCache } from './schema-cache.ts'
 import type { SchemaThreads } from './threads.ts'
@@ -30,7 +30,7 @@ export class Decoder implements FrameDecoder {
   readonly #node: DecoderDeps
   readonly #schemas: SchemaCache
   /** By the digest of a schema, or by `keyOf`. */
-  readonly #refusals = new BoundedCache<string, { readonly error: TidemarkError; readonly untilMs: number }>(REFUSALS_MAX)
+  readonly #refusals = new LRUCache<string, { readonly error: TidemarkError; readonly untilMs: number }>({ max: REFUSALS_MAX })
   #hasRefusalsUntilMs = 0
 
   constructor(node: DecoderDeps) {
@@ -131,7 +131,7 @@ export class Decoder implements FrameDecoder {
   #refuse(key: string, error: unknown): undefined {
     if (!TidemarkError.is(error) || error.code !== 'INVALID_SCHEMA') throw error
     this.#hasRefusalsUntilMs = this.#node.runtime.clock.monotonic() + REFUSAL_MS
-    this.#refusals.set(key, { error, untilMs: this.#hasRefusalsUntilMs }, 1)
+    this.#refusals.set(key, { error, untilMs: this.#hasRefusalsUntilMs })
   }
 
   #refusalOf(work: Work): TidemarkError | undefined {

@@ -3,6 +3,7 @@
  * callers, together with its subjects, and authorizes every use against the current ACLs.
  */
 import { hash } from 'node:crypto'
+import { LRUCache } from 'lru-cache'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
 import type { SchemaSource } from '../../schemas/format.ts'
@@ -13,7 +14,6 @@ import type { RuleMode } from '../../schemas/rules.ts'
 import type { Access } from '../access/access.ts'
 import type { DecodeOptions } from '../records/framed-records.ts'
 import { THIS_NODE } from '../records/router.ts'
-import { BoundedCache } from '../../runtime/bounded-cache.ts'
 import { callRegistry, type RegistryDeps } from './operations/registry.ts'
 
 const CACHE_BYTES = 32 * 1024 * 1024
@@ -41,7 +41,7 @@ export type Lookup = FoundSchema | TidemarkError
 export class SchemaCache {
   readonly #node: RegistryDeps
   readonly #mode: RuleMode
-  readonly #cache = new BoundedCache<SchemaId, { readonly lookup: Lookup; readonly atMs: number }>(CACHE_BYTES)
+  readonly #cache = new LRUCache<SchemaId, { readonly lookup: Lookup; readonly atMs: number }>({ maxSize: CACHE_BYTES })
   readonly #pending = new Map<SchemaId, { readonly done: Promise<void>; readonly sinceMs: number }>()
 
   constructor(node: RegistryDeps, mode: RuleMode) {
@@ -81,7 +81,7 @@ export class SchemaCache {
       return new TidemarkError('REGISTRY_UNAVAILABLE', `cannot load schema ${id}: ${message}`)
     })
     const size = TidemarkError.is(lookup) ? lookup.message.length : lookup.size + lookup.subjects.join().length
-    this.#cache.set(id, { lookup, atMs: this.#node.runtime.clock.monotonic() }, ENTRY_BYTES + size)
+    this.#cache.set(id, { lookup, atMs: this.#node.runtime.clock.monotonic() }, { size: Math.min(CACHE_BYTES, ENTRY_BYTES + size) })
     this.#pending.delete(id)
   }
 

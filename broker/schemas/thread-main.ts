@@ -1,10 +1,10 @@
 /** The entry point of a schema thread. See `threads.ts`. */
 import workerpool from 'workerpool'
+import { LRUCache } from 'lru-cache'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import type { PreparedSchema, SchemaFormat, SchemaSource } from '../../schemas/format.ts'
 import { checkLimits, type DecodedPayload, decodingError, loadFormat, type PayloadDecoder, payloadDecoder } from '../../schemas/formats.ts'
 import { type EncodedPayload, encodePayload, type JsonEncoder, type PayloadInput } from '../../schemas/payload-encoding.ts'
-import { BoundedCache } from '../../runtime/bounded-cache.ts'
 
 /** The total size of the schemas whose decoders or encoders are kept. Each is many times as large as its schema. */
 const DECODERS_SIZE_MAX = 4 * 1024 * 1024
@@ -15,8 +15,8 @@ const JSON_LENGTH_MAX = 32 * 1024 * 1024
 /** The results of a task exceed this length only if there is just one. */
 const RESULTS_LENGTH_MAX = 512 * 1024
 
-const decoders = new BoundedCache<string, Readonly<Record<'plain' | 'named', PayloadDecoder>>>(DECODERS_SIZE_MAX)
-const encoders = new BoundedCache<string, JsonEncoder>(DECODERS_SIZE_MAX)
+const decoders = new LRUCache<string, Readonly<Record<'plain' | 'named', PayloadDecoder>>>({ maxSize: DECODERS_SIZE_MAX })
+const encoders = new LRUCache<string, JsonEncoder>({ maxSize: DECODERS_SIZE_MAX })
 
 export interface PayloadBatch {
   /** For each payload, the digest of its schema and its length in `bytes`. */
@@ -57,7 +57,12 @@ async function compile(digest: string, source: SchemaSource, size: number): Prom
   const format = await begin(source)
   const plain = payloadDecoder(format, source)
   const named = source.type === 'AVRO' ? payloadDecoder(format, source, true) : plain
-  decoders.set(digest, { plain, named }, Math.min(DECODERS_SIZE_MAX, Math.max(named === plain ? size : 2 * size, DECODER_SIZE_MIN)))
+  decoders.set(digest, { plain, named }, { size: cachedSize(named === plain ? size : 2 * size) })
+}
+
+/** The cache would not store an entry that is larger than its limit. */
+function cachedSize(size: number): number {
+  return Math.min(DECODERS_SIZE_MAX, Math.max(size, DECODER_SIZE_MIN))
 }
 
 /** Decodes the leading payloads. Returns no results if the first one needs `compile`. */
@@ -96,7 +101,7 @@ async function encode(
   schema?: { readonly source: SchemaSource; readonly size: number },
 ): Promise<EncodedPayload[]> {
   if (schema !== undefined && encoders.get(digest) === undefined)
-    encoders.set(digest, (await begin(schema.source)).jsonEncoder(schema.source), Math.max(schema.size, DECODER_SIZE_MIN))
+    encoders.set(digest, (await begin(schema.source)).jsonEncoder(schema.source), { size: cachedSize(schema.size) })
   workerpool.workerEmit('started')
   const encoder = encoders.get(digest)
   const results: EncodedPayload[] = []

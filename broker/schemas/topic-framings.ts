@@ -1,6 +1,6 @@
 /** Finds out whether the newest record of a topic has schema ids, which shows whether its consumers expect them. */
+import { LRUCache } from 'lru-cache'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { BoundedCache } from '../../runtime/bounded-cache.ts'
 import { mapConcurrently } from '../../runtime/concurrently.ts'
 import { type Framing, framingOf, type Part } from '../../schemas/record-encoder.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
@@ -26,7 +26,7 @@ interface Sample {
 export class TopicFramings {
   readonly #node: TopicFramingsDeps
   /** By topic id. */
-  readonly #known = new BoundedCache<string, { readonly framing: Framing; readonly atMs: number }>(TOPICS_MAX)
+  readonly #known = new LRUCache<string, { readonly framing: Framing; readonly atMs: number }>({ max: TOPICS_MAX })
   readonly #pending = new Map<string, Promise<Framing>>()
 
   constructor(node: TopicFramingsDeps) {
@@ -46,7 +46,7 @@ export class TopicFramings {
     const framing = await this.#pending.getOrInsertComputed(topicId, () =>
       router.retry(THIS_NODE, router.failoverMs, () => this.#read(targets)).finally(() => this.#pending.delete(topicId)),
     )
-    this.#known.set(topicId, { framing, atMs }, 1)
+    this.#known.set(topicId, { framing, atMs })
     return framing
   }
 

@@ -2,6 +2,7 @@
  * Caches the subjects of each topic, so that writes rarely wait for the registry. An in-sync replica of `__schemas` has every acknowledged
  * change, so on its node an entry is valid until that log grows. On other nodes, and with an external registry, entries expire.
  */
+import { LRUCache } from 'lru-cache'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { SCHEMAS_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
@@ -9,7 +10,6 @@ import { needsEncoding } from '../../schemas/record-encoder.ts'
 import { findSubjects, SUBJECTS_WAIT_MS, type TopicSubjects } from '../../schemas/topic-subjects.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { READ_SCHEMA_WAIT_MS } from '../records/framed-records.ts'
-import { BoundedCache } from '../../runtime/bounded-cache.ts'
 import type { RegistryDeps } from './operations/registry.ts'
 import { registryOfNode } from './schema-cache.ts'
 
@@ -44,7 +44,7 @@ interface Refresh extends Stamp {
 
 export class TopicSubjectCache {
   readonly #node: TopicSubjectCacheDeps
-  readonly #entries = new BoundedCache<string, Entry>(TOPICS_MAX)
+  readonly #entries = new LRUCache<string, Entry>({ max: TOPICS_MAX })
   readonly #pending = new Map<string, Refresh>()
 
   constructor(node: TopicSubjectCacheDeps) {
@@ -91,7 +91,7 @@ export class TopicSubjectCache {
     const done: Promise<Entry> = this.#fetch(topic, now).then((entry) => {
       if (this.#pending.get(topic)?.done !== done) return entry
       this.#pending.delete(topic)
-      this.#entries.set(topic, entry, 1)
+      this.#entries.set(topic, entry)
       return entry
     })
     const refresh = { ...now, done }

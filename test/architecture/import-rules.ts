@@ -11,7 +11,7 @@ interface Module {
 }
 
 export const MODULES: Readonly<Record<string, Module>> = {
-  runtime: { modules: [], packages: ['lru-cache', 'tinyqueue'] },
+  runtime: { modules: [], packages: [] },
   protocol: { modules: ['runtime'], packages: ['@bufbuild/protobuf', '@grpc/grpc-js', 'leven', 'lz4js', 'murmurhash3js', 'snappyjs'] },
   schemas: { modules: ['protocol', 'runtime'], packages: ['@bufbuild/protobuf', 'ajv', 'ajv-draft-04', 'avsc', 'protobufjs'] },
   log: { modules: ['protocol', 'runtime'], packages: [] },
@@ -23,9 +23,11 @@ export const MODULES: Readonly<Record<string, Module>> = {
       'croner',
       'ipaddr.js',
       'jose',
+      'lru-cache',
       'pino',
       'prom-client',
       're2js',
+      'tinyqueue',
       'workerpool',
       'ws',
       'zod',

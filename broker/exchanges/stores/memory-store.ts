@@ -1,6 +1,6 @@
 /** A temporary queue, in the memory of its home node. It has leases like a durable queue, because a consumer can be on another node. */
+import TinyQueue from 'tinyqueue'
 import type { MessageSettlement, MessageWork } from '../../../protocol/gen/tidemark/v1/exchange_nodes.ts'
-import { MinHeap } from '../../../runtime/min-heap.ts'
 import type { Timer } from '../../../runtime/runtime.ts'
 import { ConsumerShares, type Poll } from '../../queues/consumer-shares.ts'
 import { checkNotFenced, consumerCountOf } from '../../queues/exchange-workers.ts'
@@ -44,7 +44,7 @@ export class MemoryStore implements HomeStore {
   readonly #broker: ExchangeDeps
   readonly #usage: Usage
   readonly #signal: AbortSignal
-  readonly #ready = new MinHeap<Entry>()
+  readonly #ready = new TinyQueue<Entry>([], (a, b) => a.order - b.order)
   readonly #leases = new Map<number, Lease>()
   /** The messages that wait for their dead letters. */
   readonly #dead = new Map<number, DeadMessage>()
@@ -81,7 +81,7 @@ export class MemoryStore implements HomeStore {
   }
 
   get counts(): { readonly ready: number; readonly unacknowledged: number } {
-    return { ready: this.#ready.size, unacknowledged: this.#leases.size + this.#dead.size }
+    return { ready: this.#ready.length, unacknowledged: this.#leases.size + this.#dead.size }
   }
 
   get wasRecentlyFull(): boolean {
@@ -119,11 +119,11 @@ export class MemoryStore implements HomeStore {
   }
 
   async purge(): Promise<void> {
-    while (this.#ready.size > 0) for (const { message } of this.#pop(this.#ready.size)) this.#charge(-memoryOf(message))
+    while (this.#ready.length > 0) for (const { message } of this.#pop(this.#ready.length)) this.#charge(-memoryOf(message))
   }
 
   async countReady(): Promise<number> {
-    return this.#ready.size
+    return this.#ready.length
   }
 
   async countHeld(): Promise<number> {
@@ -132,7 +132,7 @@ export class MemoryStore implements HomeStore {
 
   async peek(max: number): Promise<LeasedMessage[]> {
     const entries = this.#pop(max)
-    for (const entry of entries) this.#ready.add(entry)
+    for (const entry of entries) this.#ready.push(entry)
     return entries
   }
 
@@ -158,7 +158,7 @@ export class MemoryStore implements HomeStore {
       if (this.#bytes + memoryOf(message) > freeBytes) {
         this.#fullAtMs = this.#nowMs
         const wouldFitIfEmpty = memoryOf(message) <= freeBytes + this.#bytes
-        if (wouldFitIfEmpty && this.#ready.size + this.#leases.size > 0) this.#blockingSinceMs ??= this.#fullAtMs
+        if (wouldFitIfEmpty && this.#ready.length + this.#leases.size > 0) this.#blockingSinceMs ??= this.#fullAtMs
         return at
       }
       this.#charge(memoryOf(message))
@@ -198,11 +198,13 @@ export class MemoryStore implements HomeStore {
     this.#isOffering = true
     // The messages of one append are divided together.
     await Promise.resolve()
-    while (this.#ready.size > 0 && this.#polls.size > 0) {
+    while (this.#ready.length > 0 && this.#polls.size > 0) {
       const polls = [...this.#polls.values()]
-      const gathering = this.#shares.gather(() => polls, this.#ready.size)
+      const gathering = this.#shares.gather(() => polls, this.#ready.length)
       if (gathering !== undefined) await gathering
-      else for (const [at, share] of this.#shares.divide(polls, this.#ready.size).entries()) if (this.#ready.size > 0) polls[at]?.end(share)
+      else
+        for (const [at, share] of this.#shares.divide(polls, this.#ready.length).entries())
+          if (this.#ready.length > 0) polls[at]?.end(share)
     }
     for (const poll of this.#polls.values()) if (poll.isSettling) poll.end(0)
     this.#isOffering = false
@@ -242,15 +244,14 @@ export class MemoryStore implements HomeStore {
   }
 
   #push(entry: Entry): void {
-    this.#ready.add(entry)
+    this.#ready.push(entry)
     if (this.#polls.size > 0 && !this.#isOffering) void this.#offer()
   }
 
   #pop(max: number): Entry[] {
     const entries: Entry[] = []
-    for (let bytes = 0; entries.length < max && bytes < WORK_BYTES_MAX && this.#ready.first !== undefined;) {
-      const entry = this.#ready.first
-      this.#ready.removeFirst()
+    for (let bytes = 0; entries.length < max && bytes < WORK_BYTES_MAX && this.#ready.length > 0;) {
+      const entry = this.#ready.pop() as Entry
       bytes += memoryOf(entry.message)
       entries.push(entry)
     }
