@@ -14,7 +14,7 @@ export const MODULES: Readonly<Record<string, Module>> = {
   runtime: { modules: [], packages: [] },
   protocol: { modules: ['runtime'], packages: ['@bufbuild/protobuf', '@grpc/grpc-js', 'leven', 'lz4js', 'murmurhash3js', 'snappyjs'] },
   schemas: { modules: ['protocol', 'runtime'], packages: ['@bufbuild/protobuf', 'ajv', 'ajv-draft-04', 'avsc', 'protobufjs'] },
-  log: { modules: ['protocol', 'runtime'], packages: [] },
+  log: { modules: ['protocol', 'runtime'], packages: ['lru-cache'] },
   controller: { modules: ['protocol', 'runtime'], packages: ['@grpc/grpc-js', 'level'] },
   broker: {
     modules: ['log', 'controller', 'schemas', 'protocol', 'runtime'],
