@@ -38,7 +38,7 @@ export class BackgroundSync {
   readonly #closed = new AbortController()
 
   /** `checkpointed` is called after each round of checkpoints. */
-  constructor(runtime: Runtime, checkpointed: () => void = () => {}) {
+  constructor(runtime: Runtime, checkpointed: () => void) {
     this.#checkpointed = checkpointed
     this.#runtime = runtime
   }

@@ -130,13 +130,13 @@ export class LogRetention {
  * Counts the oldest segments that exceed the time or size limit. Only segments entirely below the high watermark and `limit` qualify.
  * The active segment, which ends at `endOffset`, can expire only by age and only if it is not empty.
  */
-export async function expiredSegmentCount(
+async function expiredSegmentCount(
   segments: readonly Segment[],
   config: Pick<TopicConfig, 'retentionMs' | 'retentionBytes' | 'indexIntervalBytes'>,
   highWatermark: number,
   endOffset: number,
   nowMs: number,
-  limit = highWatermark,
+  limit: number,
 ): Promise<number> {
   let surplusBytes = await surplusOf(segments, config, highWatermark, endOffset)
   let count = 0

@@ -1,6 +1,7 @@
 /**
  * Throttles compaction: limits the bytes read and written per second, and yields to the event loop every few milliseconds.
  */
+import { sleep } from '../../protocol/retry.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { nextTurn } from '../../runtime/turns.ts'
 
@@ -52,13 +53,8 @@ export class CompactionPace {
   }
 
   async #wait(delayMs: number, signal: AbortSignal): Promise<void> {
-    const { promise, resolve } = Promise.withResolvers<void>()
-    const stop = (): void => resolve()
-    const timer = this.#runtime.timers.after(delayMs, stop)
-    signal.addEventListener('abort', stop, { once: true })
-    await promise
-    timer.cancel()
-    signal.removeEventListener('abort', stop)
+    // An abort is rethrown below with the signal's own reason.
+    await sleep(delayMs, this.#runtime.timers, signal).catch(() => {})
     this.#sliceStartMs = this.#runtime.clock.monotonic()
     signal.throwIfAborted()
   }

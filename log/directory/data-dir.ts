@@ -26,7 +26,7 @@ import { DirectoryNames } from './directory-names.ts'
 import { DirectoryOwner } from './directory-owner.ts'
 import { asideName, DELETED_SUFFIX, directoryName, partitionDirectoryName } from '../file-names.ts'
 import { FilePool, LogFiles, openMaxOf } from './file-pool.ts'
-import { IndexCache } from '../segments/index-cache.ts'
+import { createIndexCache } from '../segments/index-cache.ts'
 import { Journal, type JournalLimits } from '../journal/journal.ts'
 import { replayJournal } from '../journal/journal-replay.ts'
 import { assignLogId, claimPartitionDirectory, findPresentLogs, type PresentLog } from './partition-directory.ts'
@@ -90,7 +90,7 @@ export class DataDir {
   readonly #time: SharedTime
   readonly #lock: DirectoryLock
   readonly #pool: FilePool
-  readonly #indexes = new IndexCache(INDEX_CACHE_BYTES)
+  readonly #indexes = createIndexCache(INDEX_CACHE_BYTES)
   readonly #tailCache: TailCache
   readonly #trash: Trash
   readonly #decompressor: AppendDecompressor

@@ -11,6 +11,7 @@
  * counts as corruption of that one file (`isUnreadable`).
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { sleep } from '../../protocol/retry.ts'
 import { formatSize } from '../../protocol/text/units.ts'
 import { isError, thrownMessage } from '../../runtime/identity.ts'
 import { type Files, isOutOfFiles, type Runtime } from '../../runtime/runtime.ts'
@@ -163,7 +164,7 @@ export class DirectoryHealth {
         throw error
       }
       // Running out of file descriptors means that the open failed and no fsync was attempted, so a retry is safe.
-      await new Promise<void>((resolve) => void this.#runtime.timers.after(OPEN_RETRY_MS, resolve))
+      await sleep(OPEN_RETRY_MS, this.#runtime.timers)
       await this.syncDirectory(directory)
     }
   }

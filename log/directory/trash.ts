@@ -4,8 +4,7 @@
  * Delayed removals delete one file at a time. Deleting a large file can take seconds, so the partitions of a deleted topic would otherwise
  * occupy all I/O threads, and every write of the node would wait for them.
  */
-import { isError } from '../../runtime/identity.ts'
-import type { Files, Log, Timer, Timers } from '../../runtime/runtime.ts'
+import { type Files, type Log, systemCodeOf, type Timer, type Timers } from '../../runtime/runtime.ts'
 import { LOG_SUFFIX } from '../file-names.ts'
 
 /** The backoff after a delayed removal has failed. */
@@ -36,7 +35,7 @@ export class Trash {
     try {
       await this.#files.rename(path, trashPath)
     } catch (error) {
-      if (isError(error) && 'code' in error && error.code === 'ENOENT') return
+      if (systemCodeOf(error) === 'ENOENT') return
       throw error
     }
     this.#removeAfter(trashPath, delayMs)

@@ -216,12 +216,7 @@ export async function* batchChunks(handle: FileHandle, range: ScanRange): AsyncG
 }
 
 /** Reads `length` bytes into `memory`, or fewer at the end of the file. */
-export async function readChunk(
-  handle: FileHandle,
-  position: number,
-  length: number,
-  memory: Buffer = Buffer.allocUnsafeSlow(length),
-): Promise<Buffer | Damage> {
+export async function readChunk(handle: FileHandle, position: number, length: number, memory: Buffer): Promise<Buffer | Damage> {
   try {
     return memory.subarray(0, await handle.read(memory, 0, length, position))
   } catch (error) {

@@ -1,4 +1,5 @@
 /** An LRU cache of sealed segments' indexes, with one size limit for the whole data directory. */
+import { LRUCache } from 'lru-cache'
 import type { OffsetIndex } from './offset-index.ts'
 import type { TimeIndex } from './time-index.ts'
 
@@ -7,42 +8,13 @@ export interface SegmentIndexes {
   readonly times: TimeIndex
 }
 
-export class IndexCache {
-  readonly #maxBytes: number
-  #usedBytes = 0
-  /** The cached indexes, keyed by segment path, least recently used first. */
-  readonly #entries = new Map<string, SegmentIndexes>()
+/** Keyed by segment path. */
+export type IndexCache = LRUCache<string, SegmentIndexes>
 
-  constructor(maxBytes: number) {
-    this.#maxBytes = maxBytes
-  }
-
-  get(path: string): SegmentIndexes | undefined {
-    const found = this.#entries.get(path)
-    if (found === undefined) return undefined
-    this.#entries.delete(path)
-    this.#entries.set(path, found)
-    return found
-  }
-
-  put(path: string, indexes: SegmentIndexes): void {
-    this.forget(path)
-    this.#entries.set(path, indexes)
-    this.#usedBytes += bytesOf(indexes)
-    for (const [oldest] of this.#entries) {
-      if (this.#usedBytes <= this.#maxBytes || oldest === path) break
-      this.forget(oldest)
-    }
-  }
-
-  forget(path: string): void {
-    const present = this.#entries.get(path)
-    if (present === undefined) return
-    this.#entries.delete(path)
-    this.#usedBytes -= bytesOf(present)
-  }
-}
-
-function bytesOf(indexes: SegmentIndexes): number {
-  return indexes.offsets.bytes.length + indexes.times.bytes.length
+export function createIndexCache(maxBytes: number): IndexCache {
+  return new LRUCache({
+    maxSize: maxBytes,
+    // The library refuses a size of 0, and would not keep indexes above the limit, which every read would then load again.
+    sizeCalculation: ({ offsets, times }) => Math.min(maxBytes, Math.max(1, offsets.bytes.length + times.bytes.length)),
+  })
 }

@@ -35,10 +35,6 @@ export class OffsetIndex {
     return index
   }
 
-  get entryCount(): number {
-    return this.#count
-  }
-
   /** The file content, as a view that is valid until the next `append`. */
   get bytes(): Buffer {
     return this.#bytes.subarray(0, this.#count * ENTRY_BYTES)

@@ -113,14 +113,14 @@ export class Segment {
   /** Evicts the segment from the file pool and the index cache, before its files are renamed or removed or when it is closed. */
   forgetFiles(): void {
     this.#parts.pool.forget(this.path)
-    this.#parts.indexes.forget(this.path)
+    this.#parts.indexes.delete(this.path)
   }
 
   /** Makes this the active segment, whose indexes are updated in memory. */
   activate(indexes: SegmentIndexes): void {
     this.active = indexes
     this.maxTimestamp = indexes.times.maxTimestamp
-    this.#parts.indexes.forget(this.path)
+    this.#parts.indexes.delete(this.path)
   }
 
   /** Updates the size and indexes for a batch appended at `position`. Index entries are at least `intervalBytes` apart. */
@@ -154,7 +154,7 @@ export class Segment {
 
   /** Seals the active segment. Its indexes must already be on disk. */
   seal(): void {
-    if (this.active !== undefined) this.#parts.indexes.put(this.path, this.active)
+    if (this.active !== undefined) this.#parts.indexes.set(this.path, this.active)
     this.active = undefined
   }
 
@@ -166,7 +166,7 @@ export class Segment {
     // The segment may have become active while the files were being read. Its in-memory indexes are then newer.
     if (this.active !== undefined) return this.active
     this.maxTimestamp ??= loaded.times.maxTimestamp
-    this.#parts.indexes.put(this.path, loaded)
+    this.#parts.indexes.set(this.path, loaded)
     return loaded
   }
 
@@ -225,7 +225,7 @@ export class Segment {
     const isIndexTrusted = this.active !== undefined || this.#isIndexRebuilt
     if (isIndexTrusted) throw this.#corruptLogError(damage)
     // The index has no checksum, so it may be the cause. Rebuild it and retry; a second failure means that the log file is corrupt.
-    this.#parts.indexes.put(this.path, await this.#rebuildIndexes(intervalBytes))
+    this.#parts.indexes.set(this.path, await this.#rebuildIndexes(intervalBytes))
     // Remove the invalid index files, so that they are not loaded again after a cache eviction. Ignore failures: on a read-only disk, only
     // the cached indexes are corrected.
     for (const suffix of [OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX]) await this.#parts.files.remove(this.pathOf(suffix)).catch(() => {})

@@ -14,7 +14,11 @@ describe('the offset index', () => {
     index.append(5, 0)
     index.append(0x01020304, 0x7fffffff)
     expect(hex(index.bytes)).toBe('0000000500000000' + '010203047fffffff')
-    expect(OffsetIndex.parse(Buffer.from(index.bytes), 2 ** 31)?.entryCount).toBe(2)
+    expect(
+      OffsetIndex.parse(Buffer.from(index.bytes), 2 ** 31)
+        ?.entries()
+        .toArray(),
+    ).toHaveLength(2)
   })
 
   it.each([
@@ -28,7 +32,7 @@ describe('the offset index', () => {
   })
 
   it('drops entries beyond the log end when loaded', () => {
-    expect(OffsetIndex.parse(Buffer.from('00000005000000010000000600000064', 'hex'), 100)?.entryCount).toBe(1)
+    expect(OffsetIndex.parse(Buffer.from('00000005000000010000000600000064', 'hex'), 100)?.entries().toArray()).toHaveLength(1)
   })
 
   it('points at or before the batch that holds an offset, and no further back than it must', async () => {
