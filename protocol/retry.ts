@@ -9,13 +9,19 @@ export const BACKOFF_MAX_MS = 500
 
 export type RetryRuntime = { readonly clock: Clock; readonly timers: Timers; readonly random: Random }
 
+/** `firstMs`, doubled `count` times, but at most `maxMs`. */
+export function doubledMs(firstMs: number, count: number, maxMs: number): number {
+  // The factor stays finite, because 0 times infinity is not a number.
+  return Math.min(maxMs, firstMs * 2 ** Math.min(count, 50))
+}
+
 /**
  * The backoff before retry number `attempt` (starting at 1): a random 50% to 100% of a ceiling that doubles with each attempt.
  *
  * If the node requested a longer delay, returns 100% to 150% of that delay, so that rejected clients do not all retry at once.
  */
 export function backoffMs(attempt: number, random: Random, retryAfterMs = 0, maxMs: number = BACKOFF_MAX_MS): number {
-  const ceilingMs = Math.min(maxMs, BACKOFF_FIRST_MS * 2 ** Math.min(attempt - 1, 20))
+  const ceilingMs = doubledMs(BACKOFF_FIRST_MS, attempt - 1, maxMs)
   const jitteredMs = ceilingMs * (0.5 + random.float() / 2)
   return retryAfterMs > 0 ? Math.max(jitteredMs, retryAfterMs * (1 + random.float() / 2)) : jitteredMs
 }

@@ -1,10 +1,13 @@
 /** Spreads long computations over turns of the event loop, so that they do not delay heartbeats and other requests. */
-import type { Timers } from './runtime.ts'
+import type { Runtime, Timers } from './runtime.ts'
 
 export type Turns = Pick<Timers, 'nextTurn'>
 
 /** Suits work of up to some tens of microseconds per item. */
 const ITEMS_PER_TURN = 1000
+
+/** How long work may run before it yields. */
+export const SLICE_MS = 20
 
 /** Resolves after the I/O events that are already pending. */
 export function nextTurn(timers: Turns): Promise<void> {
@@ -48,28 +51,50 @@ export function* chunksOf<Item>(items: Iterable<Item>, size: number = ITEMS_PER_
   if (chunk.length > 0) yield chunk
 }
 
-/** Starts at most `perTurn` tasks in each turn, in the order of arrival. It suits tasks whose time is spent in microtasks. */
-export class TurnQuota {
-  readonly #timers: Turns
-  readonly #perTurn: number
-  readonly #waiting: (() => void)[] = []
-  /** While it is above 0, the next turn is scheduled. */
-  #startedCount = 0
+/**
+ * Shares each turn among the work of many callers. Work runs at once while the current slice has time left, and otherwise in the order of
+ * arrival in later turns.
+ */
+export class TimeSlices {
+  readonly #runtime: Pick<Runtime, 'clock' | 'timers'>
+  readonly #sliceMs: number
+  readonly #workMsMin: number
+  readonly #waiting = new Set<() => void>()
+  /** The time that work has taken in this turn. While it is above 0, the next turn is scheduled. */
+  #usedMs = 0
 
-  constructor(timers: Turns, perTurn: number) {
-    this.#timers = timers
-    this.#perTurn = perTurn
+  /** Only the synchronous part of the work is timed. `perTurn` also limits work that spends its time in microtasks. */
+  constructor(runtime: Pick<Runtime, 'clock' | 'timers'>, sliceMs: number = SLICE_MS, perTurn: number = Number.POSITIVE_INFINITY) {
+    this.#runtime = runtime
+    this.#sliceMs = sliceMs
+    this.#workMsMin = sliceMs / perTurn
   }
 
-  /** `task` must not throw synchronously. */
-  run<Result>(task: () => Promise<Result>): Promise<Result> {
-    if (this.#startedCount >= this.#perTurn) return new Promise((resolve) => this.#waiting.push(() => resolve(this.run(task))))
-    if (this.#startedCount++ === 0) this.#timers.nextTurn(() => this.#beginTurn())
-    return task()
+  run<Result>(work: () => Promise<Result>): Promise<Result> {
+    return new Promise((resolve) => this.call(() => resolve(new Promise<Result>((started) => started(work())))))
+  }
+
+  /** Like `run`, for work that has no result and does not throw. */
+  call(work: () => void): void {
+    if (this.#usedMs < this.#sliceMs && this.#waiting.size === 0) this.#timed(work)
+    else this.#waiting.add(() => this.#timed(work))
+  }
+
+  #timed(work: () => void): void {
+    const { clock, timers } = this.#runtime
+    const startedMs = clock.monotonic()
+    work()
+    const tookMs = Math.max(this.#workMsMin, clock.monotonic() - startedMs)
+    if (this.#usedMs === 0 && tookMs > 0) timers.nextTurn(() => this.#beginTurn())
+    this.#usedMs += tookMs
   }
 
   #beginTurn(): void {
-    this.#startedCount = 0
-    for (const start of this.#waiting.splice(0, this.#perTurn)) start()
+    this.#usedMs = 0
+    for (const start of this.#waiting) {
+      if (this.#usedMs >= this.#sliceMs) return
+      this.#waiting.delete(start)
+      start()
+    }
   }
 }

@@ -1,7 +1,7 @@
 /** Keeps measuring the partitions of one topic that this node leads. The closer they are to the limit, the more often it does so. */
 import { topicById } from '../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { BACKOFF_MAX_MS } from '../../protocol/retry.ts'
+import { BACKOFF_MAX_MS, doubledMs } from '../../protocol/retry.ts'
 import { allOf } from '../../runtime/concurrently.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { LastingError } from '../limits/lasting-error.ts'
@@ -75,7 +75,7 @@ export class TopicBacklog {
 
   /** Doubles the delay with each failure, up to a limit. Without jitter, so that repeated calls do not restart the timer. */
   #withBackoff(delayMs: number): number {
-    return Math.max(delayMs, Math.min(BACKOFF_MAX_MS, URGENT_MS * 2 ** this.#failureCount))
+    return Math.max(delayMs, doubledMs(URGENT_MS, this.#failureCount, BACKOFF_MAX_MS))
   }
 
   #schedule(delayMs: number): void {

@@ -16,6 +16,7 @@ import { batchRecordsMax } from '../../protocol/jobs/backlog.ts'
 import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 import { BATCH_HEADER_BYTES, sequenceAfter } from '../../protocol/records/batch-header.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+import { doubledMs } from '../../protocol/retry.ts'
 import { LastingError } from '../limits/lasting-error.ts'
 import type { NodeServices } from '../membership/services.ts'
 import type { AppendDeps } from '../records/append.ts'
@@ -176,7 +177,7 @@ export class PartitionMover {
         this.#isRepeating = true
         this.#error.failed(TidemarkError.from(error))
         this.#logFailure(error)
-        await this.#host.pause(Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS * 2 ** attempt))
+        await this.#host.pause(doubledMs(BACKOFF_MIN_MS, attempt, BACKOFF_MAX_MS))
       }
     }
     this.#isRunning = false

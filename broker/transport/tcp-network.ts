@@ -68,7 +68,7 @@ export const tcpNetwork: NodeNetwork = {
       ports.upgraded(socket, 'stomp')
       stomp.inject(socket, listenerIndex, wire)
     }
-    const http = createHttpServer({ broker, console: node.console, tls, timers, serveWebSocket })
+    const http = createHttpServer({ broker, console: node.console, tls, clock, timers, serveWebSocket })
     const kafka = forBroker<number>(broker, (started) => new KafkaServer(started, quiet))
     const amqp = forBroker(broker, (started) => new SessionServer('AMQP', started, quiet, (options) => new AmqpConnection(options)))
     const stomp = forBroker<Wire>(

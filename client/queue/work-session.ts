@@ -6,7 +6,7 @@ import type { Timer } from '../../runtime/runtime.ts'
 import { nextTurn } from '../../runtime/turns.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { isInterruption, reasonWithCauses, stackWithCauses } from '../reason.ts'
-import { waitAtMost } from '../../protocol/retry.ts'
+import { doubledMs, waitAtMost } from '../../protocol/retry.ts'
 import { isSchemaMissing } from '../serialization.ts'
 import type { TopicRef } from '../topic.ts'
 import type { TransactionBuffer } from '../transactions/buffer.ts'
@@ -367,6 +367,6 @@ export class WorkSession<K, V> {
   /** Exponential backoff with jitter, so that jobs that failed together are not retried together. */
   #backoffMs(attempt: number): number {
     const { backoffMs, backoffMaxMs } = this.#settings
-    return Math.round(Math.min(backoffMaxMs, backoffMs * 2 ** Math.min(attempt - 1, 50)) * (1 + this.#client.runtime.random.float() / 10))
+    return Math.round(doubledMs(backoffMs, attempt - 1, backoffMaxMs) * (1 + this.#client.runtime.random.float() / 10))
   }
 }

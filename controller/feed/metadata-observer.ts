@@ -3,6 +3,7 @@ import { formatAddress } from '../../protocol/naming/addresses.ts'
 import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { ControllerService, type FetchMetadataResponse } from '../../protocol/gen/tidemark/v1/controller.ts'
+import { doubledMs } from '../../protocol/retry.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { MetadataView } from './metadata-view.ts'
 import type { PeerAddress, PeerChannels } from '../peers/peer-channels.ts'
@@ -123,7 +124,7 @@ export class MetadataObserver {
           runtime.log.info('cluster.unreached', { addresses, error: TidemarkError.from(error).message })
         }
         this.#contactIndex++
-        const backoffMs = Math.min(RETRY_MS, RETRY_FIRST_MS * 2 ** (this.#failuresInARow - 1))
+        const backoffMs = doubledMs(RETRY_FIRST_MS, this.#failuresInARow - 1, RETRY_MS)
         await this.#sleep(backoffMs * (0.5 + runtime.random.float()))
       }
     }

@@ -15,7 +15,7 @@
 import { isConnectFailure, isRefused } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { ControllerService } from '../../protocol/gen/tidemark/v1/controller.ts'
-import { sleep } from '../../protocol/retry.ts'
+import { doubledMs, sleep } from '../../protocol/retry.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { Controller } from '../controller.ts'
 import type { NodeMetadata } from '../metadata/image.ts'
@@ -99,10 +99,8 @@ export class CrashDetector {
   }
 
   async #watch(peer: Peer, signal: AbortSignal): Promise<void> {
-    const { runtime, log } = this.#parts
-    const { channels } = this.#parts
-    let backoffMs = RECONNECT_FIRST_MS
-    while (!signal.aborted) {
+    const { runtime, log, channels } = this.#parts
+    for (let failureCount = 0; !signal.aborted; failureCount++) {
       peer.isSuspect = false
       const openedAtMs = runtime.clock.monotonic()
       const error = await channels.holdConnection(peer.node, signal)
@@ -113,9 +111,8 @@ export class CrashDetector {
         log.peerRefused(peer.node.nodeId)
         void this.#fenceIfConfirmed(peer)
       }
-      if (runtime.clock.monotonic() - openedAtMs >= RECONNECT_MAX_MS) backoffMs = RECONNECT_FIRST_MS
-      await sleep(backoffMs, runtime.timers, signal)
-      backoffMs = Math.min(2 * backoffMs, RECONNECT_MAX_MS)
+      if (runtime.clock.monotonic() - openedAtMs >= RECONNECT_MAX_MS) failureCount = 0
+      await sleep(doubledMs(RECONNECT_FIRST_MS, failureCount, RECONNECT_MAX_MS), runtime.timers, signal)
     }
   }
 

@@ -12,6 +12,7 @@
  */
 import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { doubledMs } from '../../../protocol/retry.ts'
 import type { ClusterBackup } from '../cluster-backup.ts'
 import { type PointName, pointKey } from '../layout.ts'
 import { pointDocument } from '../metadata-documents.ts'
@@ -134,7 +135,7 @@ export class PointTaker {
         stores.signal.throwIfAborted()
         const error = TidemarkError.from(caught)
         const maxMs = Math.min(config.archive.everyMs, this.#hasUploaded ? Number.POSITIVE_INFINITY : BACKOFF_MAX_MS)
-        this.#dueAtMs = runtime.clock.monotonic() + Math.min(maxMs, BACKOFF_MIN_MS * 2 ** this.#failureCount++)
+        this.#dueAtMs = runtime.clock.monotonic() + doubledMs(BACKOFF_MIN_MS, this.#failureCount++, maxMs)
         if (this.#failureCount > QUIET_FAILURES) {
           this.#error = error
           this.#services.failed(error, { step: 'point' })
@@ -195,7 +196,7 @@ export class PointTaker {
     number: number,
   ): Promise<{ readonly timeMs: number; readonly released: Map<number, PointResponse> }> {
     const firstMs = Math.max(HOLD_MS, HOLD_MS_PER_BROKER * nodeIds.length)
-    const holdMs = Math.min(HOLD_MAX_MS, firstMs * 2 ** Math.floor(this.#expiryCount / EXPIRIES_PER_DOUBLING))
+    const holdMs = doubledMs(firstMs, Math.floor(this.#expiryCount / EXPIRIES_PER_DOUBLING), HOLD_MAX_MS)
     await this.#onAll(nodeIds, 'hold', { number, holdMs })
     const timeMs = Math.ceil(this.#services.node.time.atMost())
     const released = await this.#onAll(nodeIds, 'release', { number })

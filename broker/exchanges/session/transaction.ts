@@ -1,6 +1,6 @@
 /** Buffers a channel's publishes and settlements until it commits. Those of durable queues then share one transaction of the engine. */
 import { allOf } from '../../../runtime/concurrently.ts'
-import { chunksOf, nextTurn } from '../../../runtime/turns.ts'
+import { chunksOf, nextTurn, SLICE_MS } from '../../../runtime/turns.ts'
 import { acknowledgeStep } from '../../queues/operations/receipts.ts'
 import { nodeContext } from '../../records/node-context.ts'
 import type { NewRecord } from '../../records/topic-writer.ts'
@@ -20,8 +20,6 @@ import type { Scope } from './scope.ts'
 
 /** The memory of a routed message for each queue after its first. The buffers are shared. */
 const COPY_BYTES = 128
-/** How long a commit routes before it lets other requests run. */
-const TURN_MS = 20
 
 export class Transaction {
   readonly #scope: Scope
@@ -84,7 +82,7 @@ export class Transaction {
     const copies: Copy[] = []
     let turnStartMs = broker.runtime.clock.monotonic()
     for (const publication of this.#publications) {
-      if (broker.runtime.clock.monotonic() - turnStartMs > TURN_MS) {
+      if (broker.runtime.clock.monotonic() - turnStartMs > SLICE_MS) {
         await nextTurn(broker.runtime.timers)
         await node.topology.refresh()
         turnStartMs = broker.runtime.clock.monotonic()

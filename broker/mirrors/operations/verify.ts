@@ -4,7 +4,7 @@ import { abortedLookup, readWithAborted } from '../../../log/transactions/commit
 import { totalBytes } from '../../../protocol/bytes/buffers.ts'
 import { readLastOffset } from '../../../protocol/records/batch-header.ts'
 import { splitBatches } from '../../../protocol/records/batch-reader.ts'
-import { sleep } from '../../../protocol/retry.ts'
+import { doubledMs, sleep } from '../../../protocol/retry.ts'
 import { isCompacted } from '../../../protocol/settings/topic-config.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
@@ -137,6 +137,6 @@ async function fetchPage(
       const name = `${located.topic}-${located.partition}`
       throw sourceError(`cannot fetch offset ${offset} of ${name}: the source returned ${fetched.error ?? 'no records'}`)
     }
-    await sleep(Math.min(1000, 10 * 2 ** attempt), runtime.timers, signal)
+    await sleep(doubledMs(10, attempt, 1000), runtime.timers, signal)
   }
 }

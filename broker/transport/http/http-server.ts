@@ -8,7 +8,7 @@ import type http from 'node:http'
 import { createRequire } from 'node:module'
 import type net from 'node:net'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { TurnQuota } from '../../../runtime/turns.ts'
+import { SLICE_MS, TimeSlices } from '../../../runtime/turns.ts'
 import { type Access, ANONYMOUS, CLUSTER_NAME, FULL_ACCESS } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
@@ -56,7 +56,7 @@ export interface HttpServer {
 export function createHttpServer(node: HttpNode): HttpServer {
   const { broker, timers } = node
   const listenerIndexes = new WeakMap<net.Socket, number>()
-  const quota = new TurnQuota(timers, REQUESTS_PER_TURN)
+  const slices = new TimeSlices(node, SLICE_MS, REQUESTS_PER_TURN)
   // Created for the first request, because it parses the descriptors of the API.
   let api: Api | undefined
   const server = createServer(
@@ -82,7 +82,7 @@ export function createHttpServer(node: HttpNode): HttpServer {
       if (exchange.peer !== peerOf(request.socket)) response.once('close', () => broker()?.connectionClosed(exchange.peer))
       const handled = HEALTH_PAGES.has(pathOf(request))
         ? serveHealthPage(broker(), exchange)
-        : quota.run(() => (api ??= new Api(node)).handle(exchange))
+        : slices.run(() => (api ??= new Api(node)).handle(exchange))
       handled.catch((error: unknown) => {
         broker()?.runtime.log.error('http.failed', { path: request.url, error })
         if (!response.headersSent) reply(exchange, 500, 'text/plain', 'internal error\n')

@@ -1,8 +1,8 @@
 /** Serves all Kafka connections of a node. The module is loaded when the first Kafka client connects. */
 import type net from 'node:net'
 import type { Log } from '../../../runtime/runtime.ts'
+import { TimeSlices } from '../../../runtime/turns.ts'
 import type { Broker } from '../../broker.ts'
-import { TimeSlices } from '../../limits/time-slices.ts'
 import { OpenConnections } from '../open-connections.ts'
 import { ReceiveBudget } from '../receive-budget.ts'
 import { type Api, APIS_BY_KEY } from './apis.ts'

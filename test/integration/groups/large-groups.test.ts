@@ -1,11 +1,11 @@
 /** Many members that join a group at the same time. */
 import { describe, expect, it, vi } from 'vitest'
 import { ImageTopics } from '../../../broker/groups/image-topics.ts'
-import { TimeSlices } from '../../../broker/limits/time-slices.ts'
 import { times } from '../jobs/job-support.ts'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
 import { retried } from '../transactions/support.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { TimeSlices } from '../../../runtime/turns.ts'
 
 const MEMBERS = 100
 

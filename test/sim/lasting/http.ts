@@ -47,7 +47,13 @@ export class SimHttp {
   #serverOf(life: Life): HttpServer {
     const server =
       this.#servers.get(life) ??
-      createHttpServer({ broker: () => life.inside?.broker(), console: undefined, tls: undefined, timers: life.process.timers })
+      createHttpServer({
+        broker: () => life.inside?.broker(),
+        console: undefined,
+        tls: undefined,
+        clock: life.process.clock,
+        timers: life.process.timers,
+      })
     this.#servers.set(life, server)
     return server
   }

@@ -1,6 +1,6 @@
 /** The APIs of `kafka-transactions.sh`: ListTransactions, DescribeTransactions, DescribeProducers and WriteTxnMarkers. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { nextTurn } from '../../../../runtime/turns.ts'
+import { mapInTurns } from '../../../../runtime/turns.ts'
 import { TopicPatterns } from '../../../groups/topic-patterns.ts'
 import { checkCount } from '../../../limits/request-checks.ts'
 import {
@@ -77,12 +77,8 @@ async function matching(
   const patterns = new TopicPatterns()
   await patterns.load()
   patterns.check(pattern)
-  const matched: TransactionalProducer[] = []
-  for (let at = 0; at < producers.length; at += MATCHES_PER_TURN) {
-    matched.push(...producers.slice(at, at + MATCHES_PER_TURN).filter(({ id }) => patterns.matches(pattern, id)))
-    await nextTurn(broker.runtime.timers)
-  }
-  return matched
+  const matches = await mapInTurns(broker.runtime.timers, producers, ({ id }) => patterns.matches(pattern, id), MATCHES_PER_TURN)
+  return producers.filter((_, at) => matches[at])
 }
 
 export async function handleDescribeTransactions(
