@@ -16,11 +16,16 @@ interface StaleLease {
 /** By node id. Includes expired leases. */
 export type StaleLeases = ReadonlyMap<number, StaleLease>
 
+/** How long a node can keep its lease after a change that it has missed. */
+export function staleLeaseMsOf({ sessionTimeoutMs, electionTimeoutMs }: NodeConfig): number {
+  return sessionTimeoutMs + DEPOSED_ELECTIONS * electionTimeoutMs
+}
+
 /** Returns a map that follows the metadata. */
 export function trackStaleLeases(view: MetadataView, clock: Clock, config: NodeConfig): StaleLeases {
   const leases = new Map<number, StaleLease>()
   const add = ({ nodeId, fenced }: NodeMetadata, { topology }: MetadataImage): void => {
-    const untilMs = clock.monotonic() + config.sessionTimeoutMs + DEPOSED_ELECTIONS * config.electionTimeoutMs
+    const untilMs = clock.monotonic() + staleLeaseMsOf(config)
     if (fenced && nodeId !== config.nodeId) leases.set(nodeId, { untilMs, topology })
   }
   // The metadata does not say when or why a node was fenced.

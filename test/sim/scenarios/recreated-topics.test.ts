@@ -6,6 +6,9 @@ import { lookUpPositions } from '../../../broker/records/log-positions.ts'
 import { nodeContext } from '../../../broker/records/node-context.ts'
 import { findOffsets } from '../../../broker/records/operations/logs.ts'
 import { createTopics } from '../../../broker/topics/operations/topics.ts'
+import { kafkaCodeOf } from '../../../broker/transport/kafka/errors.ts'
+import { handleListOffsets } from '../../../broker/transport/kafka/handlers/offsets.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
 import { play, type Scenario } from './scenario.ts'
 
 const NAME = 'again'
@@ -79,4 +82,16 @@ it('the creation and its retry fail with a retriable error while the leader does
       const { topics } = await s.cluster.run(createTopics(nodeContext(broker, attempt), broker, creationOn(stale)))
       expect(topics[0]?.error).toMatchObject({ code: 'REQUEST_TIMED_OUT', retriable: true, outcome: 'indeterminate' })
     }
+  }))
+
+it('after the confirmation, the former leader does not report the end of the deleted topic to a Kafka client', () =>
+  play({}, async (s) => {
+    const { stale, broker, metadata } = await deleteUnnoticed(s)
+    const { topics } = await s.cluster.run(createTopics(nodeContext(broker, 'test'), broker, creationOn(broker.config.nodeId)))
+    expect(topics[0]?.error).toBeUndefined()
+    const call = { broker: brokerOf(s, stale), context: nodeContext(brokerOf(s, stale), 'test'), version: 5 }
+    const request = { topics: [{ name: NAME, partitions: [{ partitionIndex: 0, currentLeaderEpoch: -1, timestamp: -1 }] }] }
+    const response = await s.cluster.run(handleListOffsets(call as never, request as never))
+    expect(response.topics[0]?.partitions).toEqual([{ partitionIndex: 0, errorCode: kafkaCodeOf(new TidemarkError('UNAVAILABLE')) }])
+    metadata.release()
   }))

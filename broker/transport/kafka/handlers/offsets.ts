@@ -1,6 +1,13 @@
 /** Offset lookups: ListOffsets and OffsetForLeaderEpoch. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { type EpochEnd, epochEnds, type ListOffsetsResult, listOffsets, type OffsetTarget } from '../../../records/operations/logs.ts'
+import {
+  type EpochEnd,
+  epochEnds,
+  type ListOffsetsPartition,
+  type ListOffsetsResult,
+  listOffsets,
+  type OffsetTarget,
+} from '../../../records/operations/logs.ts'
 import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
@@ -39,7 +46,7 @@ export async function handleListOffsets(
   const lookups = requested.flatMap(({ place, ...entry }) =>
     place?.target === undefined || place.since > call.version ? [] : [{ ...entry, target: place.target }],
   )
-  const results = (await listOffsets(call.context, call.broker, lookups).catch(failEach(lookups))).values()
+  const results = (await lookUp(call, lookups).catch(failEach(lookups))).values()
   const found = requested
     .map(({ partition, place }): Found => {
       if (place === undefined || place.since > call.version) return { partitionIndex: partition, errorCode: KAFKA_CODE.unsupportedVersion }
@@ -48,6 +55,12 @@ export async function handleListOffsets(
     })
     .values()
   return { topics: topics.map(({ name, partitions }) => ({ name, partitions: partitions.map(() => found.next().value as Found) })) }
+}
+
+/** The request has no topic ids, so a node with outdated metadata could answer for a deleted topic of the same name. */
+async function lookUp({ context, broker }: KafkaCall, lookups: readonly ListOffsetsPartition[]): Promise<readonly ListOffsetsResult[]> {
+  if (!broker.hasMetadataLease()) await broker.catchUp.requireSync()
+  return listOffsets(context, broker, lookups)
 }
 
 /** Repeats a request-level error for each partition, because the response has no top-level error code. */
