@@ -102,13 +102,7 @@ async function* readInput(file: string | undefined, signal: AbortSignal): AsyncG
     for await (const chunk of input) yield chunk as Buffer
   } catch (error) {
     if (TidemarkError.is(error)) throw error
-    throw new TidemarkError(
-      'USAGE',
-      `${file ?? 'standard input'} cannot be read: ${error instanceof Error ? error.message : String(error)}`,
-      {
-        cause: error,
-      },
-    )
+    throw new TidemarkError('USAGE', `${file ?? 'standard input'} cannot be read: ${(error as Error).message}`, { cause: error })
   } finally {
     signal.removeEventListener('abort', stop)
   }

@@ -14,38 +14,16 @@ export type Row = Readonly<Record<string, unknown>>
 
 /** Prints rows in the given format. The columns are the union of the rows' fields. */
 export async function printRows(rows: readonly Row[], format: OutputFormat): Promise<void> {
-  switch (format) {
-    case 'table':
-      await write(process.stdout.isTTY ? await prettyTable(rows) : plainTable(rows))
-      return
-    case 'json':
-      await write(`${jsonText(rows, 2)}\n`)
-      return
-    case 'jsonl':
-      await write(rows.map((row) => `${jsonText(row)}\n`).join(''))
-      return
-    case 'yaml':
-      await write(await yamlOf(rows))
-      return
-  }
+  if (format === 'table') await write(process.stdout.isTTY ? await prettyTable(rows) : plainTable(rows))
+  else if (format === 'jsonl') await write(rows.map((row) => `${jsonText(row)}\n`).join(''))
+  else await write(await documentOf(rows, format))
 }
 
 /** Prints a single object. In table format, each field is a row. */
 export async function printOne(one: Row, format: OutputFormat): Promise<void> {
-  switch (format) {
-    case 'table':
-      await write(aligned(Object.entries(one).map(([name, value]) => [words(name), cell(value)])))
-      return
-    case 'json':
-      await write(`${jsonText(one, 2)}\n`)
-      return
-    case 'jsonl':
-      await printRows([one], format)
-      return
-    case 'yaml':
-      await write(await yamlOf(one))
-      return
-  }
+  if (format === 'table') await write(aligned(Object.entries(one).map(([name, value]) => [words(name), cell(value)])))
+  else if (format === 'jsonl') await printRows([one], format)
+  else await write(await documentOf(one, format))
 }
 
 /** A write to standard output failed, for example with `EPIPE` (closed pipe) or `ENOSPC` (full disk). */
@@ -83,7 +61,8 @@ function jsonValue(_key: string, value: unknown): unknown {
   return typeof value === 'bigint' ? JSON.rawJSON(String(value)) : value
 }
 
-async function yamlOf(value: unknown): Promise<string> {
+async function documentOf(value: unknown, format: 'json' | 'yaml'): Promise<string> {
+  if (format === 'json') return `${jsonText(value, 2)}\n`
   const [{ toYaml }, { parseJson }] = await Promise.all([import('./yaml-text.ts'), import('../../client/plain-json.ts')])
   return toYaml(parseJson(JSON.stringify(value, jsonValue)), (text) => printable(text, '\n'))
 }

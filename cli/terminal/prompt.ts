@@ -1,7 +1,6 @@
 /** Prompts on the terminal. Their libraries are loaded only when a command prompts. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { printable } from '../../protocol/text/printable.ts'
-import type { GlobalOptions } from '../connection/connect.ts'
 import { note } from './output.ts'
 
 /** Standard output may be a pipe. An answer that was typed ahead, as by a script, counts. */
@@ -11,7 +10,7 @@ const TERMINAL = { output: process.stderr, keepKeypressBuffer: true }
  * Resolves if the user confirms or passed `--yes`. Throws `CANCELLED` if the user declines, and `USAGE` if standard input is not a
  * terminal.
  */
-export async function confirm(action: string, options: GlobalOptions): Promise<void> {
+export async function confirm(action: string, options: { readonly yes?: boolean | undefined }): Promise<void> {
   if (options.yes) return
   if (!process.stdin.isTTY) throw new TidemarkError('USAGE', `${action}: pass --yes to confirm, because standard input is not a terminal`)
   const { default: ask } = await import('@inquirer/confirm')
