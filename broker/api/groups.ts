@@ -39,9 +39,10 @@ export const GROUP_METHODS: MethodTable<Broker, 'Groups'> = {
   'Groups/CommitOffsets': { permissions: COMMIT, run: coded(decodeCommitOffsetsRequest, commitOrStageOffsets, encodeCommitResults) },
   'Groups/FetchOffsets': {
     permissions: [group('describe'), topic('describe')],
+    kind: 'read',
     run: coded(decodeFetchOffsetsRequest, fetchOffsets, encodeCommittedOffsets),
   },
-  'Groups/ListGroups': { permissions: [group('describe')], run: coded(decodeListGroupsRequest, listGroups, encodeGroupList) },
+  'Groups/ListGroups': { permissions: [group('describe')], kind: 'read', run: coded(decodeListGroupsRequest, listGroups, encodeGroupList) },
   'Groups/DescribeGroups': { permissions: [group('describe')], run: coded(same, describeGroups, encodeGroupDescriptions) },
   'Groups/ResetOffsets': {
     permissions: COMMIT,

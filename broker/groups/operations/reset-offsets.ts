@@ -10,7 +10,7 @@ import { checkCount } from '../../limits/request-checks.ts'
 import type { LogPosition } from '../../records/log-position.ts'
 import { lookUpPositions } from '../../records/log-positions.ts'
 import type { OffsetTarget } from '../../records/operations/logs.ts'
-import type { Router } from '../../records/router.ts'
+import { type CommittedOffsetsDeps, loadCommitted } from '../committed-offsets.ts'
 import type { GroupState } from '../group-state.ts'
 import type { LiveGroup } from '../live-group.ts'
 import { resetOffsets as decideReset } from '../offsets.ts'
@@ -21,10 +21,10 @@ import { checkNotRouteGroup, checkRouteReset } from '../route-groups.ts'
 import { filteredTopics, type TopicView } from '../topic-view.ts'
 import { partitionsOf } from './group-lag.ts'
 import { checkGroupLimit } from './group-limit.ts'
-import type { GroupsDeps, RemoteGroups } from './groups.ts'
-import { checkKnown, fetchOffsets, PARTITIONS_PER_REQUEST_MAX, type TopicSelection, waitForPendingOffsets } from './groups.ts'
+import type { GroupsDeps } from './groups.ts'
+import { checkKnown, PARTITIONS_PER_REQUEST_MAX, type TopicSelection, waitForPendingOffsets } from './groups.ts'
 
-export type ResetOffsetsDeps = { readonly router: Router<RemoteGroups> } & GroupsDeps
+export type ResetOffsetsDeps = CommittedOffsetsDeps & GroupsDeps
 
 const FETCH_OFFSETS_TIMEOUT_MS = 5000
 
@@ -171,10 +171,10 @@ async function select(
   const selected = selection.length > 0 ? selectNamed(topics, selection) : selectKnown(topics, state, group)
   checkNoDuplicates(selected)
   if (target.kind !== 'group') return selected
-  const offsets = await fetchGroupOffsets(context, broker, target.group)
+  const offsets = await loadCommitted(context, broker, target.group, FETCH_OFFSETS_TIMEOUT_MS)
   return selected.map((one) => {
     if (!('key' in one)) return one
-    const explicit = offsets.get(one.key)
+    const explicit = offsets.get(one.key)?.offset
     if (explicit !== undefined) return { ...one, explicit }
     const partition = partitionOf(one.key)
     const detail = `group ${target.group} has no committed offset for ${one.topic}-${partition}`
@@ -218,29 +218,6 @@ function selectPartition(topics: TopicView, topic: string, partition: number, ex
 function checkNoDuplicates(selected: readonly Selected[]): void {
   const keys = selected.flatMap((one) => ('key' in one ? [one.key] : []))
   if (new Set(keys).size < keys.length) throw new TidemarkError('INVALID_REQUEST', 'a partition appears twice in the request')
-}
-
-/** Fetches the committed offsets of another group from its coordinator. */
-async function fetchGroupOffsets(
-  context: RequestContext,
-  broker: ResetOffsetsDeps,
-  group: string,
-): Promise<ReadonlyMap<PartitionKey, number>> {
-  const { topic } = broker.groups
-  const coordinator = { topic: topic.name, partition: topic.partitionOf(group)?.number ?? 0 }
-  const request = { group, partitions: [], memberId: undefined }
-  const { partitions } = await broker.router.toLeader(context, coordinator, {
-    kind: 'read',
-    permissions: [['describe', 'group', group]],
-    timeoutMs: FETCH_OFFSETS_TIMEOUT_MS,
-    local: () => fetchOffsets(context, broker, request),
-    remote: (node) => node.fetchOffsets(request),
-  })
-  return new Map(
-    partitions.flatMap(({ topicId, partition, committed }) =>
-      topicId === undefined || committed === undefined ? [] : [[partitionKey(topicId, partition), committed.offset] as const],
-    ),
-  )
 }
 
 function lookupFor(target: ResetTarget): OffsetTarget {
