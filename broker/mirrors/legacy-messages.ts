@@ -8,8 +8,8 @@
  * The value of a compressed message is a list of messages, and its offset is that of the last one.
  */
 import { crc32 } from 'node:zlib'
-import { compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT } from '../../protocol/compression/compression.ts'
-import { decompressLegacyLz4, decompressSync } from '../../protocol/compression/decompress-sync.ts'
+import { CODECS, compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT } from '../../protocol/compression/compression.ts'
+import { withHeaderChecksum } from '../../protocol/compression/compression-lz4.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { RECORD_OVERHEAD_BYTES_MAX } from '../../protocol/records/batch-builder.ts'
 import {
@@ -59,7 +59,7 @@ function unwrap({ attributes, value }: LegacyMessage, isFormat0: boolean): Legac
   if (value === null) throw corrupt()
   const [codec, max] = [compressionOfNumber(codecOf(attributes)), DECOMPRESSED_BYTES_MAX_DEFAULT]
   const messages: LegacyMessage[] = []
-  for (let rest = codec === 'lz4' && isFormat0 ? decompressLegacyLz4(value, max) : decompressSync(codec, value, max); rest.length > 0;) {
+  for (let rest = CODECS[codec].decompress(codec === 'lz4' && isFormat0 ? withHeaderChecksum(value) : value, max); rest.length > 0;) {
     const size = rest.length < MESSAGE_BYTES_MIN ? 0 : readBatchSize(rest)
     if (size <= 0 || size > rest.length || messages.length === MESSAGES_MAX) throw corrupt()
     const message = readMessage(rest.subarray(0, size))

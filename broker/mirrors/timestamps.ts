@@ -2,8 +2,7 @@
  * Removes the timestamps that tidemark cannot represent, such as those in nanoseconds, which Kafka accepts. Their records get -1, "no
  * timestamp": lookups by time skip them, and retention counts from their arrival. Any other value would be a guess.
  */
-import { compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT } from '../../protocol/compression/compression.ts'
-import { decompressSync } from '../../protocol/compression/decompress-sync.ts'
+import { CODECS, compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT } from '../../protocol/compression/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import {
   AT,
@@ -43,7 +42,7 @@ export function withValidTimestamps(batch: Buffer): { readonly batch: Buffer; re
   let decodedBytes = DECOMPRESSED_BYTES_MAX_DEFAULT
   try {
     const codec = compressionOfNumber(readRecordCount(batch) === 0 ? 0 : codecOf(readAttributes(batch)))
-    const records = decompressSync(codec, batch.subarray(BATCH_HEADER_BYTES), DECOMPRESSED_BYTES_MAX_DEFAULT)
+    const records = CODECS[codec].decompress(batch.subarray(BATCH_HEADER_BYTES), DECOMPRESSED_BYTES_MAX_DEFAULT)
     decodedBytes = records.length
     let isValid = isHeaderValid
     forEachRecord(records, (deltaAt, restAt) => {

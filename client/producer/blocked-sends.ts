@@ -1,11 +1,9 @@
 /**
- * Holds sends whose records cannot be appended to a batch immediately, because topic metadata is missing, the compression codec is loading,
- * or the buffer is full.
+ * Holds sends whose records cannot be appended to a batch immediately, because topic metadata is missing or the buffer is full.
  *
  * Sends are queued per topic to preserve their order. The timeout of a send starts when `send` is called, not when the send reaches the
  * head of its queue. Sends that wait for the same condition therefore time out together.
  */
-import { loadCodec } from '../../protocol/compression/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import { waitAtMost, BACKOFF_MAX_MS, untilAborted } from '../../protocol/retry.ts'
@@ -31,28 +29,25 @@ export class BlockedSends {
   readonly #accumulator: Accumulator
   readonly #recreated: RecreatedTopics
   readonly #maxBlockMs: number
-  #codecLoading: Promise<unknown> | undefined
   /** For each topic, a promise that resolves when its last queued send has been appended or has failed. */
   readonly #queueTails = new Map<string, Promise<void>>()
   readonly #waiting = new Set<SendGroup>()
   #closed: TidemarkError | undefined
 
-  constructor(client: ClusterClient, accumulator: Accumulator, recreated: RecreatedTopics, { maxBlockMs, compression }: ProducerSettings) {
+  constructor(client: ClusterClient, accumulator: Accumulator, recreated: RecreatedTopics, { maxBlockMs }: ProducerSettings) {
     this.#client = client
     this.#accumulator = accumulator
     this.#recreated = recreated
     this.#maxBlockMs = maxBlockMs
-    if (compression !== 'none') this.#codecLoading = loadCodec(compression).finally(() => (this.#codecLoading = undefined))
-    this.#codecLoading?.catch(() => {})
   }
 
   /**
-   * Whether a new send to this topic must be queued: the compression codec is loading, earlier sends are blocked, or the topic was
-   * recreated and its records are being repartitioned.
+   * Whether a new send to this topic must be queued: earlier sends are blocked, or the topic was recreated and its records are being
+   * repartitioned.
    */
   mustWait(topic: string): boolean {
     const isQueued = this.#queueTails.size > 0 && this.#queueTails.has(topic)
-    return this.#codecLoading !== undefined || isQueued || this.#recreated.held(topic) !== undefined
+    return isQueued || this.#recreated.held(topic) !== undefined
   }
 
   /** Queues a send behind the other sends to its topic. Errors are reported to its `group`. */
@@ -65,11 +60,6 @@ export class BlockedSends {
       this.#waiting.delete(group)
       if (this.#queueTails.get(topic) === done) this.#queueTails.delete(topic)
     })
-  }
-
-  /** Resolves when the compression codec is loaded. Undefined if no codec is loading. */
-  get codecLoading(): Promise<unknown> | undefined {
-    return this.#codecLoading
   }
 
   /** Resolves when the currently blocked sends (to one topic, or all) have been appended or have failed. */
@@ -97,7 +87,6 @@ export class BlockedSends {
     await before
     if (group.failure !== undefined) throw group.failure
     const known = this.#client.lastKnownTopic(topic) ?? (await (found ?? this.#lookUp(topic, false, signal)))
-    await this.#codecLoading
     const ready = (await untilAborted(encoded, signal)).map((record) => withinSizeLimit(record, known.maxMessageBytes))
     if (from === 0) await this.#validate(known, ready, sinceMs, signal)
     for (const [index, record] of ready.entries()) {

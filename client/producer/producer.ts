@@ -173,7 +173,6 @@ export class Producer implements AsyncDisposable {
     this.#checkOpen()
     const condition = this.#enqueueCondition
     this.#enqueueCondition = DEFAULT_CONDITION
-    if (this.#pipeline.blocked.codecLoading !== undefined) await untilAborted(this.#pipeline.blocked.codecLoading, signal)
     if (condition.schemas !== undefined) await untilAborted(condition.schemas, signal)
     const names = new Set([typeof topic === 'object' ? topic.name : topic, condition.topic])
     for (const name of names) {

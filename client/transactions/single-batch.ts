@@ -33,10 +33,7 @@ export class SingleBatchWriter {
     // A batch may wait a long time for a full partition, and could not be recalled if the transaction timed out meanwhile.
     if (info.batchRecordsMax !== undefined) return false
     if (records.length === 1) pipeline.submit(topic, records, group, signal)
-    else {
-      if (pipeline.blocked.codecLoading !== undefined) await pipeline.blocked.codecLoading
-      if (signal.aborted || !appendTogether(pipeline, info, records, group, settings)) return false
-    }
+    else if (signal.aborted || !appendTogether(pipeline, info, records, group, settings)) return false
     group.listenTo(signal)
     try {
       await group.promise

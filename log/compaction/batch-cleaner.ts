@@ -21,13 +21,13 @@ import {
 } from '../../protocol/records/batch-header.ts'
 import { asPlainBatch, readDeleteHorizon, withoutRecords, withRecords } from '../../protocol/records/batch-rewrite.ts'
 import {
+  CODECS,
   compress,
   type CompressionName,
   compressionOfNumber,
   DECOMPRESSED_BYTES_MAX_DEFAULT,
   decompressAsync,
   INLINE_INPUT_BYTES_MAX,
-  loadCodec,
 } from '../../protocol/compression/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { readMarker } from '../../protocol/records/control-batch.ts'
@@ -157,8 +157,7 @@ export async function readPlain(batch: Buffer, pace: CompactionPace, signal: Abo
 }
 
 async function decompress(name: CompressionName, packed: Buffer): Promise<Buffer> {
-  const plain =
-    packed.length <= INLINE_INPUT_BYTES_MAX ? decompressIfSmall(await loadCodec(name), packed, INLINE_OUTPUT_BYTES_MAX) : undefined
+  const plain = packed.length <= INLINE_INPUT_BYTES_MAX ? decompressIfSmall(CODECS[name], packed, INLINE_OUTPUT_BYTES_MAX) : undefined
   return plain ?? decompressAsync(name, packed, DECOMPRESSED_BYTES_MAX_DEFAULT)
 }
 

@@ -62,21 +62,28 @@ interface XxHash32 {
 const lz4 = lz4Js as Lz4Js
 const xxHash = xxHashJs as XxHash32
 
-export function openLz4(): Codec {
-  const hashTable = new Uint32Array(HASH_ENTRIES)
-  return {
-    compress: (uncompressed) => compressFrame(hashTable, uncompressed),
-    decompress: (compressed, maxBytes) => Buffer.from(borrowLz4(compressed, maxBytes)),
-    decompressChunks: decompressBlocks,
-  }
+let hashTable: Uint32Array | undefined
+
+export const LZ4: Codec = {
+  compress: compressFrame,
+  decompress: (compressed, maxBytes) => Buffer.from(borrowLz4(compressed, maxBytes)),
+  decompressChunks: decompressBlocks,
+}
+
+/** In message format 0, Kafka computes the checksum of the frame header over the wrong bytes. Returns a corrected copy. */
+export function withHeaderChecksum(compressed: Buffer): Buffer {
+  const frame = Buffer.from(compressed)
+  const checksumAt = ((frame[DESCRIPTOR_AT] ?? 0) & FLG.contentSize) !== 0 ? 14 : 6
+  if (frame.length > checksumAt) frame[checksumAt] = headerChecksum(frame, checksumAt)
+  return frame
 }
 
 /** The checksum of a frame header, which is stored at `checksumAt`. */
-export function headerChecksum(frame: Buffer, checksumAt: number): number {
+function headerChecksum(frame: Buffer, checksumAt: number): number {
   return (xxHash.hash(0, frame, DESCRIPTOR_AT, checksumAt - DESCRIPTOR_AT) >>> 8) & 0xff
 }
 
-function compressFrame(hashTable: Uint32Array, uncompressed: Buffer): Buffer {
+function compressFrame(uncompressed: Buffer): Buffer {
   const header = Buffer.alloc(15)
   header.writeUInt32LE(MAGIC)
   header[DESCRIPTOR_AT] = FLG.version | FLG.independent | FLG.contentSize
@@ -85,13 +92,14 @@ function compressFrame(hashTable: Uint32Array, uncompressed: Buffer): Buffer {
   header[14] = headerChecksum(header, 14)
   const parts: Buffer[] = [header]
   for (let start = 0; start < uncompressed.length; start += WRITTEN_BLOCK_BYTES)
-    parts.push(compressBlock(hashTable, uncompressed.subarray(start, start + WRITTEN_BLOCK_BYTES)))
+    parts.push(compressBlock(uncompressed.subarray(start, start + WRITTEN_BLOCK_BYTES)))
   parts.push(Buffer.alloc(4))
   return Buffer.concat(parts)
 }
 
 /** Compresses one block and returns it with its length prefix. Blocks are independent, so the hash table is reset first. */
-function compressBlock(hashTable: Uint32Array, uncompressed: Buffer): Buffer {
+function compressBlock(uncompressed: Buffer): Buffer {
+  hashTable ??= new Uint32Array(HASH_ENTRIES)
   hashTable.fill(0)
   const target = Buffer.allocUnsafe(4 + lz4.compressBound(uncompressed.length))
   const compressedBytes = lz4.compressBlock(uncompressed, target.subarray(4), 0, uncompressed.length, hashTable)

@@ -10,6 +10,7 @@
  * Unframed blocks, which some clients send, are also accepted. `snappyjs` does the compression. `wasm-decoders.ts` decodes the blocks,
  * because the input is untrusted: `snappyjs` 0.7.0 loops forever on a literal with a negative length.
  */
+import snappy from 'snappyjs'
 import { BlockOutput } from './block-output.ts'
 import { type Codec, corruptStream, tooLarge } from './compression-codec.ts'
 
@@ -30,19 +31,16 @@ interface SnappyJs {
   compress(uncompressed: Uint8Array): Uint8Array
 }
 
-export async function openSnappy(): Promise<Codec> {
-  const { default: snappy } = (await import('snappyjs')) as { default: SnappyJs }
-  return {
-    compress: (uncompressed) => compressFramed(snappy, uncompressed),
-    decompress: (compressed, maxBytes) => Buffer.from(borrowSnappy(compressed, maxBytes)),
-    *decompressChunks(compressed) {
-      for (const block of blocksOf(compressed)) {
-        const output = new BlockOutput(block.length)
-        appendBlock(block, output, PLAIN_BLOCK_BYTES_MAX)
-        yield Buffer.from(output.bytes)
-      }
-    },
-  }
+export const SNAPPY: Codec = {
+  compress: compressFramed,
+  decompress: (compressed, maxBytes) => Buffer.from(borrowSnappy(compressed, maxBytes)),
+  *decompressChunks(compressed) {
+    for (const block of blocksOf(compressed)) {
+      const output = new BlockOutput(block.length)
+      appendBlock(block, output, PLAIN_BLOCK_BYTES_MAX)
+      yield Buffer.from(output.bytes)
+    }
+  },
 }
 
 /** The result is valid only until another stream is decoded. */
@@ -52,14 +50,14 @@ export function borrowSnappy(compressed: Buffer, maxBytes: number): Buffer {
   return output.bytes
 }
 
-function compressFramed(snappy: SnappyJs, uncompressed: Buffer): Buffer {
+function compressFramed(uncompressed: Buffer): Buffer {
   const header = Buffer.alloc(FRAME_HEADER_BYTES)
   FRAME_MAGIC.copy(header)
   header.writeInt32BE(1, 8)
   header.writeInt32BE(1, 12)
   const parts: Uint8Array[] = [header]
   for (let at = 0; at < uncompressed.length; at += BLOCK_BYTES_MAX) {
-    const block = snappy.compress(uncompressed.subarray(at, at + BLOCK_BYTES_MAX))
+    const block = (snappy as SnappyJs).compress(uncompressed.subarray(at, at + BLOCK_BYTES_MAX))
     const length = Buffer.alloc(4)
     length.writeInt32BE(block.length)
     parts.push(length, block)

@@ -1,12 +1,16 @@
 /**
- * Compression codecs for record batches. gzip and zstd come from Node; snappy and lz4 come from packages that are loaded on first use.
+ * Compression codecs for record batches. gzip and zstd come from Node.
  *
  * snappy is written with snappy-java framing, as Kafka clients do, and read with or without it. lz4 uses the LZ4 frame format.
  * Decompression stops at the caller's size limit.
  */
 import type { Transform } from 'node:stream'
+import { promisify } from 'node:util'
+import zlib from 'node:zlib'
 import { isError, thrownMessage } from '../../runtime/identity.ts'
 import { type Codec, type CompressionName, corruptStream, tooLarge } from './compression-codec.ts'
+import { LZ4 } from './compression-lz4.ts'
+import { SNAPPY } from './compression-snappy.ts'
 import { TidemarkError } from '../errors.ts'
 
 export type { Codec, CompressionName }
@@ -30,20 +34,30 @@ export function codecNumber(name: CompressionName): number {
 /** The size of the chunks that zlib produces for `decompressChunks`. */
 const CHUNK_BYTES = 256 * 1024
 
-const loaded = new Map<CompressionName, Codec>()
-
-/** Returns the codec if it is already loaded. */
-export function loadedCodec(name: CompressionName): Codec | undefined {
-  return loaded.get(name)
+const NONE: Codec = {
+  compress: (uncompressed) => uncompressed,
+  decompress: (compressed) => compressed,
+  decompressChunks: (compressed) => [compressed],
 }
 
-/** Loads a codec. Throws `UNSUPPORTED_COMPRESSION` when its package is missing. */
-export async function loadCodec(name: CompressionName): Promise<Codec> {
-  const cached = loaded.get(name)
-  if (cached !== undefined) return cached
-  const codec = withErrorMapping(name, await openCodec(name))
-  loaded.set(name, codec)
-  return codec
+const GZIP: Codec = {
+  compress: (uncompressed) => zlib.gzipSync(uncompressed, chunkOptions(uncompressed.length)),
+  decompress: (compressed, maxBytes) => zlib.gunzipSync(compressed, zlibLimits(compressed, maxBytes)),
+  decompressChunks: (compressed) => outputOf(zlib.createGunzip({ chunkSize: CHUNK_BYTES }), compressed),
+}
+
+const ZSTD: Codec = {
+  compress: (uncompressed) => zlib.zstdCompressSync(uncompressed, chunkOptions(uncompressed.length)),
+  decompress: (compressed, maxBytes) => zlib.zstdDecompressSync(compressed, zlibLimits(compressed, maxBytes)),
+  decompressChunks: (compressed) => outputOf(zlib.createZstdDecompress({ chunkSize: CHUNK_BYTES }), compressed),
+}
+
+export const CODECS: Readonly<Record<CompressionName, Codec>> = {
+  none: NONE,
+  gzip: withErrorMapping('gzip', GZIP),
+  snappy: withErrorMapping('snappy', SNAPPY),
+  lz4: withErrorMapping('lz4', LZ4),
+  zstd: withErrorMapping('zstd', ZSTD),
 }
 
 /** Maps the codec number of a batch to its name. Throws `UNSUPPORTED_COMPRESSION` for an unknown number. */
@@ -58,9 +72,8 @@ export function compressionOfNumber(number: number): CompressionName {
  * MiB.
  */
 export async function compressAsync(name: CompressionName, uncompressed: Buffer): Promise<Buffer> {
-  if (name !== 'gzip' && name !== 'zstd') return (await loadCodec(name)).compress(uncompressed)
-  const [{ gzip, zstdCompress }, { promisify }] = await Promise.all([import('node:zlib'), import('node:util')])
-  return name === 'gzip' ? promisify(gzip)(uncompressed) : promisify(zstdCompress)(uncompressed)
+  if (name !== 'gzip' && name !== 'zstd') return CODECS[name].compress(uncompressed)
+  return name === 'gzip' ? promisify(zlib.gzip)(uncompressed) : promisify(zlib.zstdCompress)(uncompressed)
 }
 
 /**
@@ -71,58 +84,17 @@ export const INLINE_INPUT_BYTES_MAX: number = 16 * 1024
 
 /** Like `compressAsync`, but compresses a small input on the event loop. */
 export async function compress(name: CompressionName, plain: Buffer): Promise<Buffer> {
-  return plain.length <= INLINE_INPUT_BYTES_MAX ? (await loadCodec(name)).compress(plain) : compressAsync(name, plain)
+  return plain.length <= INLINE_INPUT_BYTES_MAX ? CODECS[name].compress(plain) : compressAsync(name, plain)
 }
 
 /** Like `Codec.decompress`, but uses the thread pool for gzip and zstd. */
 export async function decompressAsync(name: CompressionName, compressed: Buffer, maxBytes: number): Promise<Buffer> {
-  if (name !== 'gzip' && name !== 'zstd') return (await loadCodec(name)).decompress(compressed, maxBytes)
-  const [{ gunzip, zstdDecompress }, { promisify }] = await Promise.all([import('node:zlib'), import('node:util')])
+  if (name !== 'gzip' && name !== 'zstd') return CODECS[name].decompress(compressed, maxBytes)
   const limits = { maxOutputLength: maxBytes }
   try {
-    return await (name === 'gzip' ? promisify(gunzip)(compressed, limits) : promisify(zstdDecompress)(compressed, limits))
+    return await (name === 'gzip' ? promisify(zlib.gunzip)(compressed, limits) : promisify(zlib.zstdDecompress)(compressed, limits))
   } catch (error) {
     throw asCodecError(name, error, maxBytes)
-  }
-}
-
-async function openCodec(name: CompressionName): Promise<Codec> {
-  switch (name) {
-    case 'none':
-      return {
-        compress: (uncompressed) => uncompressed,
-        decompress: (compressed) => compressed,
-        decompressChunks: (compressed) => [compressed],
-      }
-    case 'gzip': {
-      const { gzipSync, gunzipSync, createGunzip } = await import('node:zlib')
-      return {
-        compress: (uncompressed) => gzipSync(uncompressed, chunkOptions(uncompressed.length)),
-        decompress: (compressed, maxBytes) => gunzipSync(compressed, zlibLimits(compressed, maxBytes)),
-        decompressChunks: (compressed) => outputOf(createGunzip({ chunkSize: CHUNK_BYTES }), compressed),
-      }
-    }
-    case 'zstd': {
-      const { zstdCompressSync, zstdDecompressSync, createZstdDecompress } = await import('node:zlib')
-      return {
-        compress: (uncompressed) => zstdCompressSync(uncompressed, chunkOptions(uncompressed.length)),
-        decompress: (compressed, maxBytes) => zstdDecompressSync(compressed, zlibLimits(compressed, maxBytes)),
-        decompressChunks: (compressed) => outputOf(createZstdDecompress({ chunkSize: CHUNK_BYTES }), compressed),
-      }
-    }
-    case 'snappy': {
-      const { openSnappy } = await import('./compression-snappy.ts')
-      return openSnappy()
-    }
-    case 'lz4': {
-      const { openLz4 } = await import('./compression-lz4.ts')
-      return openLz4()
-    }
-    default:
-      throw new TidemarkError(
-        'UNSUPPORTED_COMPRESSION',
-        `compression ${JSON.stringify(name)} is unknown, expected one of ${COMPRESSIONS.join(', ')}`,
-      )
   }
 }
 
@@ -148,7 +120,7 @@ function chunkOptions(bytes: number): { readonly chunkSize: number } {
 }
 
 /** The zlib options for decompressing to at most `maxBytes`. */
-export function zlibLimits(compressed: Buffer, maxBytes: number): { readonly chunkSize: number; readonly maxOutputLength: number } {
+function zlibLimits(compressed: Buffer, maxBytes: number): { readonly chunkSize: number; readonly maxOutputLength: number } {
   return { ...chunkOptions(compressed.length * USUAL_RATIO), maxOutputLength: maxBytes }
 }
 
@@ -173,7 +145,7 @@ function withErrorMapping(name: CompressionName, codec: Codec): Codec {
   }
 }
 
-export function asCodecError(name: CompressionName, error: unknown, maxBytes: number): TidemarkError {
+function asCodecError(name: CompressionName, error: unknown, maxBytes: number): TidemarkError {
   if (TidemarkError.is(error)) return error
   if (isError(error) && 'code' in error && error.code === 'ERR_BUFFER_TOO_LARGE') return tooLarge(name, maxBytes)
   return corruptStream(name, thrownMessage(error), error)

@@ -2,14 +2,13 @@
  * Decompression for a caller that only inspects the output, so that its memory can be reused instead of being garbage collected.
  *
  * LZ4 and Snappy stay in WebAssembly memory. gzip and zstd write to one buffer, which is freed before the next is allocated. An input that
- * fails there is passed to `decompressSync`, which therefore decides their errors.
+ * fails there is passed to `Codec.decompress`, which therefore decides their errors.
  */
 import { isArrayBuffer } from 'node:util/types'
 import { gunzipSync, zstdDecompressSync } from 'node:zlib'
-import type { CompressionName } from './compression-codec.ts'
+import { CODECS, type CompressionName } from './compression.ts'
 import { borrowLz4 } from './compression-lz4.ts'
 import { borrowSnappy } from './compression-snappy.ts'
-import { decompressSync } from './decompress-sync.ts'
 import { unsizedFrameOf } from './zstd-frame.ts'
 
 /** Smaller gzip and zstd inputs are decompressed into Node's buffer pool, which is cheaper than allocating and freeing a buffer. */
@@ -21,11 +20,11 @@ const ZLIB_OUTPUT_BYTES_MAX = 8 * 1024 * 1024
 
 let zlibOutput: ArrayBuffer | undefined
 
-/** Like `decompressSync`, but the result is valid only until another stream is decompressed. */
+/** Like `Codec.decompress`, but the result is valid only until another stream is decompressed. */
 export function decompressBorrowed(name: CompressionName, compressed: Buffer, maxBytes: number): Buffer {
   if (name === 'lz4') return borrowLz4(compressed, maxBytes)
   if (name === 'snappy') return borrowSnappy(compressed, maxBytes)
-  return tryZlib(name, compressed, Math.min(maxBytes, ZLIB_OUTPUT_BYTES_MAX)) ?? decompressSync(name, compressed, maxBytes)
+  return tryZlib(name, compressed, Math.min(maxBytes, ZLIB_OUTPUT_BYTES_MAX)) ?? CODECS[name].decompress(compressed, maxBytes)
 }
 
 function tryZlib(name: CompressionName, compressed: Buffer, maxBytes: number): Buffer | undefined {

@@ -25,13 +25,6 @@ export interface TopicPartition {
   readonly partition: number
 }
 
-/** The advertised address of a node. */
-export interface NodeAddress {
-  readonly nodeId: number
-  readonly host: string
-  readonly port: number
-}
-
 /** 128 random bits as 22 characters of URL-safe base64, the form of topic, cluster and directory ids. */
 export function encodeUuid(bytes: Buffer): string {
   return bytes.toString('base64url')

@@ -3,7 +3,7 @@
  * written last.
  */
 import { BATCH_HEADER_BYTES, writeBatchHeader } from './batch-header.ts'
-import { type CompressionName, codecNumber, loadCodec, loadedCodec } from '../compression/compression.ts'
+import { CODECS, type CompressionName, codecNumber } from '../compression/compression.ts'
 import { TidemarkError } from '../errors.ts'
 import { NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE } from '../naming/ids.ts'
 import { varintSize, writeVarint } from './varint.ts'
@@ -91,17 +91,12 @@ export class BatchBuilder {
   }
 
   /** Returns the finished batch. The builder must not be used afterwards. */
-  async build(compression: CompressionName = 'none', producer: ProducerStamp = NO_PRODUCER): Promise<Buffer> {
-    if (compression !== 'none') await loadCodec(compression)
-    return this.buildSync(compression, producer)
-  }
-
-  /** Returns the finished batch synchronously. The compression codec must already be loaded. */
   buildSync(compression: CompressionName = 'none', producer: ProducerStamp = NO_PRODUCER): Buffer {
     if (this.#recordCount === 0) throw new TidemarkError('INTERNAL', 'an empty batch cannot be built')
+    const codec = codecNumber(compression)
     const batch = compression === 'none' ? this.#buffer.subarray(0, this.#end) : this.#compressed(compression)
     writeBatchHeader(batch, 0, batch.length, {
-      codec: codecNumber(compression),
+      codec,
       recordCount: this.#recordCount,
       baseTimestamp: this.#baseTimestamp,
       maxTimestamp: this.#maxTimestamp,
@@ -114,9 +109,7 @@ export class BatchBuilder {
   }
 
   #compressed(compression: CompressionName): Buffer {
-    const codec = loadedCodec(compression)
-    if (codec === undefined) throw new TidemarkError('UNSUPPORTED_COMPRESSION', `${compression} is not loaded`)
-    const compressed = codec.compress(this.#buffer.subarray(BATCH_HEADER_BYTES, this.#end))
+    const compressed = CODECS[compression].compress(this.#buffer.subarray(BATCH_HEADER_BYTES, this.#end))
     const batch = Buffer.allocUnsafe(BATCH_HEADER_BYTES + compressed.length)
     compressed.copy(batch, BATCH_HEADER_BYTES)
     return batch

@@ -11,7 +11,7 @@ import {
   readBatchHeader,
 } from './batch-header.ts'
 import { sliceOf } from '../bytes/buffers.ts'
-import { compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT, loadCodec } from '../compression/compression.ts'
+import { CODECS, compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT } from '../compression/compression.ts'
 import { TidemarkError } from '../errors.ts'
 import { type Cursor, readVarint } from './varint.ts'
 
@@ -60,7 +60,7 @@ export async function readRecords(batch: Buffer, options: BatchReadOptions = {})
   if (isControl(header.attributes) || header.recordCount === 0) return []
   const codecId = codecOf(header.attributes)
   if (codecId === 0) return decodeRecords(batch, BATCH_HEADER_BYTES, header)
-  const codec = await loadCodec(compressionOfNumber(codecId))
+  const codec = CODECS[compressionOfNumber(codecId)]
   const plain = codec.decompress(batch.subarray(BATCH_HEADER_BYTES), options.maxDecompressedBytes ?? DECOMPRESSED_BYTES_MAX_DEFAULT)
   return decodeRecords(plain, 0, header)
 }

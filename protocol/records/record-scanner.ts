@@ -6,7 +6,7 @@
  */
 import { BATCH_HEADER_BYTES, type BatchHeader, codecOf, isAppendTime, isControl, NODE_PRODUCER_ID_MIN } from './batch-header.ts'
 import { badOffset, badRecord, checkedHeader, readField, readHeaderCount, readHeaders, type RecordView } from './batch-reader.ts'
-import { type Codec, compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT, loadCodec } from '../compression/compression.ts'
+import { CODECS, type Codec, compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT } from '../compression/compression.ts'
 import { TidemarkError } from '../errors.ts'
 import { type Cursor, readVarint, VARINT_MAX_BYTES } from './varint.ts'
 
@@ -127,7 +127,7 @@ export class RecordScanner {
     if (header.recordCount < 0) throw badRecord(header)
     const codecId = codecOf(header.attributes)
     if (!this.#isOpen) {
-      const codec = codecId === 0 ? undefined : await loadCodec(compressionOfNumber(codecId))
+      const codec = codecId === 0 ? undefined : CODECS[compressionOfNumber(codecId)]
       const pacer = codec && this.#options.pacer
       for (let pause = pacer?.pause; pause !== undefined; pause = pacer?.pause) await pause
       this.#open(codec)

@@ -8,9 +8,8 @@ import { partitionForKey } from '../../protocol/records/partitioner.ts'
 import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 import { BATCH_HEADER_BYTES, validateProducedBatch } from '../../protocol/records/batch-header.ts'
 import { readRecords } from '../../protocol/records/batch-reader.ts'
-import { type CompressionName, loadCodec } from '../../protocol/compression/compression.ts'
+import { CODECS, type CompressionName } from '../../protocol/compression/compression.ts'
 import { crc32c } from '../../protocol/records/crc32c.ts'
-import { decompressSync } from '../../protocol/compression/decompress-sync.ts'
 import { FetchResponse, ProduceRequest } from '../../protocol/gen/tidemark/v1/log.ts'
 import { decodeFetchResponse, decodeProduceRequest, encodeFetchResponse, encodeProduceRequest } from '../../protocol/grpc/log-codec.ts'
 import { median } from './harness.ts'
@@ -108,7 +107,7 @@ async function partitions(): Promise<void> {
 async function compressions(): Promise<void> {
   const batch = buildBatch()
   for (const name of COMPRESSED) {
-    const codec = await loadCodec(name)
+    const codec = CODECS[name]
     const packed = codec.compress(batch)
     const copy = await copySeconds(batch)
     const compress = await secondsOf(() => (sink += codec.compress(batch).length))
@@ -134,9 +133,8 @@ async function validation(): Promise<void> {
   const plain = eventsBatch('none')
   const baseline = await secondsOf(() => validateProducedBatch(plain))
   for (const name of COMPRESSED) {
-    await loadCodec(name)
     const batch = eventsBatch(name)
-    const decompress = (): Buffer => decompressSync(name, batch.subarray(BATCH_HEADER_BYTES), MIB)
+    const decompress = (): Buffer => CODECS[name].decompress(batch.subarray(BATCH_HEADER_BYTES), MIB)
     const seconds = await secondsOf(() => validateProducedBatch(batch, { decompress }))
     print(`validate a ${name} batch of JSON events`, megabytesPerSecond(plain.length, seconds), 'uncompressed', baseline / seconds)
   }

@@ -64,7 +64,7 @@ async function fill(log: PartitionLog, { valueBytes, compression }: Case): Promi
         Date.now(),
       )
     bytes += builder.sizeBytes
-    log.append(await builder.build(compression), { leaderEpoch: 0 })
+    log.append(builder.buildSync(compression), { leaderEpoch: 0 })
     if (log.unwrittenBytes > 8 * MIB) await log.flush()
   }
   await log.flush()

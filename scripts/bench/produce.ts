@@ -1,6 +1,6 @@
 /** Produce throughput in MB/s of acknowledged values, compared with plain file writes and with a bare gRPC stream. */
 import type { CompressionName, Durability, Producer, Tidemark } from '../../client/index.ts'
-import { loadCodec } from '../../protocol/compression/compression.ts'
+import { CODECS } from '../../protocol/compression/compression.ts'
 import type { NodeProcess } from '../../test/support/node-process.ts'
 import { diskWriteMbs, streamUpMbs, tcpCopyMbs } from './baselines.ts'
 import { type Case, MIB, measured, median, medianOf, type Result, ratioResult, timed, withCost, withNode } from './harness.ts'
@@ -113,7 +113,7 @@ async function compressedCases(): Promise<Result[]> {
 }
 
 async function codecMbs(compression: CompressionName, load: Load): Promise<{ readonly mbs: number; readonly percent: number }> {
-  const codec = await loadCodec(compression)
+  const codec = CODECS[compression]
   const values = valuesOf(load.recordBytes)
   const count = Math.floor(load.batchBytes / load.recordBytes)
   const batch = Buffer.concat(Array.from({ length: count }, (_, index) => values[index % values.length] as Buffer))

@@ -37,7 +37,7 @@ it('serializes text as strings, other bytes as base64, and repeated headers as a
     ['__proto__', Buffer.from('c')],
   ])
   builder.append(bytes, null, 1001)
-  broker.append('t', 0, await builder.build())
+  broker.append('t', 0, builder.buildSync())
   expect(await read()).toEqual([
     {
       topic: 't',

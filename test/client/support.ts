@@ -122,10 +122,10 @@ export async function codeOf(work: Promise<unknown>): Promise<ErrorCode> {
 }
 
 /** One batch with these values. */
-export function batchOf(values: readonly string[], timestampMs = 1000): Promise<Buffer> {
+export async function batchOf(values: readonly string[], timestampMs = 1000): Promise<Buffer> {
   const builder = new BatchBuilder()
   for (const value of values) builder.append(null, Buffer.from(value), timestampMs)
-  return builder.build()
+  return builder.buildSync()
 }
 
 /** Resolves once `isTrue` returns true. Polls on every event loop iteration. */

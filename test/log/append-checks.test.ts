@@ -66,7 +66,7 @@ describe.each<CompressionName>(['gzip', 'snappy', 'lz4', 'zstd'])('a %s batch', 
     const batchWith = async (timestampMs: number): Promise<Buffer> => {
       const builder = new BatchBuilder()
       for (const time of [NOW, timestampMs, NOW]) builder.append(null, Buffer.from('v'), time)
-      return builder.build(compression)
+      return builder.buildSync(compression)
     }
     const [oldest, tooOld] = [await batchWith(NOW - 1000), await batchWith(NOW - 1001)]
     expect(append(oldest)).toMatchObject({ baseOffset: 0 })

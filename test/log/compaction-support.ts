@@ -39,7 +39,7 @@ export async function keyedBatch(records: readonly KeyedRecord[], options: Keyed
   records.forEach(([key, value], index) =>
     builder.append(bytesOf(key), bytesOf(value), timestampMs + index, [['n', bytesOf(String(index))]]),
   )
-  return Buffer.from(await builder.build(compression, producer))
+  return Buffer.from(builder.buildSync(compression, producer))
 }
 
 /** Appends one batch and waits until it is durable. */

@@ -139,7 +139,7 @@ describe('a batch rewritten with fewer records', () => {
     const builder = new BatchBuilder()
     builder.append(Buffer.from('k'), Buffer.from('v'), T)
     builder.append(Buffer.from('k'), null, T + 9)
-    const batch = Buffer.from(await builder.build('gzip', PRODUCER))
+    const batch = Buffer.from(builder.buildSync('gzip', PRODUCER))
     patchBatch(batch, 0, 100, 3)
     const empty = withoutRecords(batch)
     expect(empty).toHaveLength(61)

@@ -98,7 +98,7 @@ describe('a record batch', () => {
         const builder = new BatchBuilder()
         for (const { key, value, timestampMs, headers: entries } of records)
           builder.append(key, value, timestampMs, entries as readonly HeaderEntry[])
-        const batch = await builder.build(compression as 'none', { id: 7, epoch: 1, baseSequence: 3 })
+        const batch = builder.buildSync(compression as 'none', { id: 7, epoch: 1, baseSequence: 3 })
         validateProducedBatch(batch)
         patchBatch(batch, 0, 1000, 5)
         const read = await readRecords(batch)
@@ -218,7 +218,7 @@ describe('decompression', () => {
   it.each(['gzip', 'zstd', 'snappy', 'lz4'] as const)('of %s stops at the limit', async (compression) => {
     const builder = new BatchBuilder()
     builder.append(null, Buffer.alloc(8 * 1024 * 1024), 1)
-    const batch = await builder.build(compression)
+    const batch = builder.buildSync(compression)
     expect(batch.length).toBeLessThan(1024 * 1024)
     await expect(readRecords(batch, { maxDecompressedBytes: 1024 * 1024 })).rejects.toMatchObject({ code: 'LIMIT_EXCEEDED' })
   })
@@ -226,7 +226,7 @@ describe('decompression', () => {
   it.each(['gzip', 'zstd', 'snappy', 'lz4'] as const)('of a corrupt %s stream reports an error', async (compression) => {
     const builder = new BatchBuilder()
     builder.append(null, Buffer.from('some words that go on for a while, and on, and on'), 1)
-    const batch = Buffer.from(await builder.build(compression))
+    const batch = Buffer.from(builder.buildSync(compression))
     batch.fill(0xee, 66)
     await expect(readRecords(batch, { checkCrc: false })).rejects.toMatchObject({
       code: expect.stringMatching(/CORRUPT_BATCH|LIMIT_EXCEEDED/),

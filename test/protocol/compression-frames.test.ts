@@ -2,20 +2,17 @@
 import { randomBytes } from 'node:crypto'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
-import { type CompressionName, decompressAsync, loadCodec } from '../../protocol/compression/compression.ts'
+import { CODECS, type CompressionName, decompressAsync } from '../../protocol/compression/compression.ts'
 import { decompressBorrowed } from '../../protocol/compression/decompress-borrowed.ts'
-import { decompressSync } from '../../protocol/compression/decompress-sync.ts'
 
 type Decode = (name: CompressionName, compressed: Buffer, maxBytes: number) => Promise<Buffer>
 
 const BOUNDED: Readonly<Record<string, Decode>> = {
-  codec: async (name, ...args) => (await loadCodec(name)).decompress(...args),
+  codec: async (name, ...args) => CODECS[name].decompress(...args),
   'thread pool': decompressAsync,
-  synchronous: async (...args) => decompressSync(...args),
   borrowed: async (...args) => decompressBorrowed(...args),
 }
-const chunks: Decode = async (name, compressed) =>
-  Buffer.concat(await Array.fromAsync((await loadCodec(name)).decompressChunks(compressed)))
+const chunks: Decode = async (name, compressed) => Buffer.concat(await Array.fromAsync(CODECS[name].decompressChunks(compressed)))
 
 const SKIPPABLE_FRAME = Buffer.from('502a4d18' + '02000000' + 'abcd', 'hex')
 
@@ -37,7 +34,7 @@ describe.each(Object.entries({ ...BOUNDED, chunks }))('the %s decoder', (kind, d
   })
 
   it("refuses a second LZ4 frame, which Kafka's consumers would not read", async () => {
-    const frame = (await loadCodec('lz4')).compress(Buffer.from('frame'))
+    const frame = CODECS.lz4.compress(Buffer.from('frame'))
     await expect(decode('lz4', Buffer.concat([frame, frame]), 100)).rejects.toMatchObject({ code: 'CORRUPT_BATCH' })
   })
 })

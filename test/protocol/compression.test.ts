@@ -1,25 +1,21 @@
 import { fc } from '../support/properties.ts'
-import { beforeAll, describe, expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import {
+  CODECS,
   type Codec,
+  type CompressionName,
   codecNumber,
   compressAsync,
   compressionOfNumber,
   decompressAsync,
-  loadCodec,
 } from '../../protocol/compression/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 
 const NAMES = ['gzip', 'snappy', 'lz4', 'zstd'] as const
 const MIB = 1024 * 1024
 
-const codecs = new Map<string, Codec>()
-beforeAll(async () => {
-  for (const name of NAMES) codecs.set(name, await loadCodec(name))
-})
-
 function codec(name: string): Codec {
-  return codecs.get(name) as Codec
+  return CODECS[name as CompressionName]
 }
 
 function decompress(name: string, hex: string, maxBytes = MIB): Buffer {
@@ -219,7 +215,6 @@ describe('rejects an inconsistent stream:', () => {
   })
 })
 
-it('an unknown codec is rejected by name', async () => {
-  await expect(loadCodec('brotli' as 'gzip')).rejects.toMatchObject({ code: 'UNSUPPORTED_COMPRESSION' })
+it('an unknown codec is rejected by name', () => {
   expect(codeOf(() => codecNumber('brotli' as 'gzip'))).toBe('UNSUPPORTED_COMPRESSION')
 })

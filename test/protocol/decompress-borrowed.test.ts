@@ -2,9 +2,8 @@
 import { execFileSync } from 'node:child_process'
 import { constants, zstdCompressSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
-import { type CompressionName, loadCodec } from '../../protocol/compression/compression.ts'
+import { CODECS, type CompressionName } from '../../protocol/compression/compression.ts'
 import { decompressBorrowed } from '../../protocol/compression/decompress-borrowed.ts'
-import { decompressSync } from '../../protocol/compression/decompress-sync.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { jsonValues } from '../../scripts/bench/json-values.ts'
 import { referenceLz4, referenceSnappy } from './reference-decoders.ts'
@@ -19,6 +18,8 @@ const SEEDED = { seed: 1, numRuns: 2000 }
 
 const hex = (text: string): Buffer => Buffer.from(text.replaceAll(' ', ''), 'hex')
 
+const decompressOwned: typeof decompressBorrowed = (name, ...args) => CODECS[name].decompress(...args)
+
 function littleEndian(value: number, bytes: number): Buffer {
   const buffer = Buffer.alloc(bytes)
   buffer.writeUIntLE(value, 0, bytes)
@@ -27,7 +28,7 @@ function littleEndian(value: number, bytes: number): Buffer {
 
 /** Asserts the same output or the same error, and returns the output or the error's text. */
 function compare(name: CompressionName, compressed: Buffer, maxBytes = LIMIT): Buffer | string {
-  const [expected, actual = ''] = [decompressSync, decompressBorrowed].map((decompress) => {
+  const [expected, actual = ''] = [decompressOwned, decompressBorrowed].map((decompress) => {
     try {
       return Buffer.from(decompress(name, compressed, maxBytes))
     } catch (error) {
@@ -53,7 +54,7 @@ function damaged(sound: Buffer, { changes, cut, tail }: { changes: [number, numb
 
 describe.each(NAMES)('%s', (name) => {
   it('reuses or frees its output, and leaves other buffers intact', async () => {
-    const codec = await loadCodec(name)
+    const codec = CODECS[name]
     const pooled = Buffer.from('pooled')
     const first = decompressBorrowed(name, codec.compress(TEXT), LIMIT)
     expect(first.equals(TEXT)).toBe(true)
@@ -64,13 +65,13 @@ describe.each(NAMES)('%s', (name) => {
   })
 
   it.each([20, 70_000, 8 * MIB, 8 * MIB + 1, 17 * MIB])('enforces a limit of %i bytes exactly', async (bytes) => {
-    const compressed = (await loadCodec(name)).compress(Buffer.alloc(bytes, TEXT.subarray(0, 5000)))
+    const compressed = CODECS[name].compress(Buffer.alloc(bytes, TEXT.subarray(0, 5000)))
     expect(compare(name, compressed, bytes).length).toBe(bytes)
     expect(compare(name, compressed, bytes - 1)).toMatch(/^LIMIT_EXCEEDED/)
   })
 
   it('gives the same result for damaged streams', async () => {
-    const codec = await loadCodec(name)
+    const codec = CODECS[name]
     const streams = [100, 5000, 20_000, 70_000].map((bytes) => codec.compress(TEXT.subarray(0, bytes)))
     const params = { [constants.ZSTD_c_contentSizeFlag]: 0 }
     if (name === 'zstd') streams.push(zstdCompressSync(TEXT.subarray(0, 20_000), { params }))
@@ -81,7 +82,7 @@ describe.each(NAMES)('%s', (name) => {
   })
 
   it.each([16_384, 20_000, 131_072])('gives the same result for two concatenated streams of %i bytes', async (bytes) => {
-    const stream = (await loadCodec(name)).compress(TEXT.subarray(0, bytes))
+    const stream = CODECS[name].compress(TEXT.subarray(0, bytes))
     compare(name, Buffer.concat([stream, stream]))
   })
 })
@@ -181,7 +182,7 @@ it('decompresses a Snappy block of 8 MiB', () => {
 })
 
 it.each(['lz4', 'snappy'] as const)('%s keeps the chunks of interleaved streams intact', async (name) => {
-  const codec = await loadCodec(name)
+  const codec = CODECS[name]
   const plain = Buffer.alloc(MIB, TEXT)
   const [whole, chunks] = [codec.decompress(codec.compress(plain), LIMIT), [] as Buffer[]]
   for await (const chunk of codec.decompressChunks(codec.compress(plain))) {
@@ -193,7 +194,7 @@ it.each(['lz4', 'snappy'] as const)('%s keeps the chunks of interleaved streams 
 
 it('does not report a lack of WebAssembly memory as corrupt data', () => {
   const module = new URL('../../protocol/compression/compression.ts', import.meta.url)
-  const script = `import('${module.href}').then((m) => m.loadCodec('lz4'))
+  const script = `import('${module.href}').then((m) => m.CODECS.lz4)
     .then((lz4) => lz4.decompress(lz4.compress(Buffer.alloc(9e6)), 9e6)).catch((error) => console.log(error.code))`
   expect(execFileSync(process.execPath, ['--wasm-max-mem-pages=128', '-e', script], { encoding: 'utf8' })).toBe('INTERNAL\n')
 })

@@ -7,7 +7,7 @@ import { BatchBuilder, type HeaderEntry } from '../../protocol/records/batch-bui
 import { BATCH_HEADER_BYTES, readRecordCount } from '../../protocol/records/batch-header.ts'
 import { readRecords, type RecordView } from '../../protocol/records/batch-reader.ts'
 import { withRecords } from '../../protocol/records/batch-rewrite.ts'
-import { COMPRESSIONS, type CompressionName, loadCodec } from '../../protocol/compression/compression.ts'
+import { CODECS, COMPRESSIONS, type CompressionName } from '../../protocol/compression/compression.ts'
 import { memoryOf, RecordScanner, scanBatch, type ScannerOptions } from '../../protocol/records/record-scanner.ts'
 
 const MIB = 1024 * 1024
@@ -60,7 +60,7 @@ function rechunked(size: number, seen = { bytes: 0 }): ScannerOptions {
 
 describe.each(COMPRESSIONS)('%s', (compression) => {
   it('decodes the same records as readRecords, whole and in chunks', async () => {
-    const batch = await mixed().build(compression)
+    const batch = mixed().buildSync(compression)
     const expected = await readRecords(batch)
     for (const options of [{}, { ...CHUNKED, copies: true }])
       expect(comparable(await scanAll(batch, options))).toEqual(comparable(expected))
@@ -69,14 +69,14 @@ describe.each(COMPRESSIONS)('%s', (compression) => {
   })
 
   it('copies a small record out of its buffer', async () => {
-    const [record] = await scanAll(await mixed().build(compression), { copies: true }, (offset) => offset === 4)
+    const [record] = await scanAll(mixed().buildSync(compression), { copies: true }, (offset) => offset === 4)
     expect(record?.value?.buffer.byteLength).toBeLessThanOrEqual(Buffer.allocUnsafe(1).buffer.byteLength)
   })
 })
 
 describe.each(COMPRESSIONS.filter((name) => name !== 'none'))('%s in chunks', (compression: CompressionName) => {
   it('decompresses only as far as it reads', async () => {
-    const batch = await builderOf(Array(40).fill(Buffer.alloc(100_000, 'x'))).build(compression)
+    const batch = builderOf(Array(40).fill(Buffer.alloc(100_000, 'x'))).buildSync(compression)
     const seen = { bytes: 0 }
     expect(await scanBatch(batch, { select: (offset) => (offset === 0 ? 'take' : 'stop') }, rechunked(MIB, seen))).toBe(false)
     expect(seen.bytes).toBeLessThan(MIB)
@@ -84,8 +84,8 @@ describe.each(COMPRESSIONS.filter((name) => name !== 'none'))('%s in chunks', (c
 
   it('reports missing bytes, surplus bytes and a broken stream as corrupt', async () => {
     const builder = builderOf([Buffer.alloc(400_000), Buffer.alloc(400_000)])
-    const [plain, batch] = [builder.buildSync().subarray(BATCH_HEADER_BYTES), await builderOf([null, Buffer.alloc(999)]).build(compression)]
-    const { compress } = await loadCodec(compression)
+    const [plain, batch] = [builder.buildSync().subarray(BATCH_HEADER_BYTES), builderOf([null, Buffer.alloc(999)]).buildSync(compression)]
+    const { compress } = CODECS[compression]
     const payloads = [compress(plain.subarray(0, -5)), compress(Buffer.concat([plain, Buffer.alloc(1)])), Buffer.from('not compressed')]
     for (const payload of payloads)
       for (const isTaken of [true, false])
@@ -95,7 +95,7 @@ describe.each(COMPRESSIONS.filter((name) => name !== 'none'))('%s in chunks', (c
 
 it('decodes records wherever the chunks end', async () => {
   const values = Array.from({ length: 40 }, (_, size) => Buffer.alloc(size * 5, 'v'))
-  const batch = await builderOf(values, [['name', null]]).build('gzip')
+  const batch = builderOf(values, [['name', null]]).buildSync('gzip')
   const expected = comparable(await readRecords(batch))
   for (const size of [1, 2, 7, 25, 26, 100]) expect(comparable(await scanAll(batch, rechunked(size)))).toEqual(expected)
 })
@@ -104,13 +104,13 @@ it('reads lz4 frames with linked blocks, and bare snappy blocks', async () => {
   const values = Array(9).fill(Buffer.alloc(MIB, randomBytes(1000)))
   const plain = builderOf(values).buildSync().subarray(BATCH_HEADER_BYTES)
   for (const [compression, packed] of [['lz4', lz4.compress(plain)] as const, ['snappy', snappy.compress(plain)] as const]) {
-    const batch = withPayload(await builderOf(Array(9).fill(Buffer.alloc(999))).build(compression), packed)
+    const batch = withPayload(builderOf(Array(9).fill(Buffer.alloc(999))).buildSync(compression), packed)
     expect((await scanAll(batch, CHUNKED)).map(({ value }) => value?.equals(values[0]))).toEqual(Array(9).fill(true))
   }
 })
 
 it('continues with the record that was not admitted, and counts its headers', async () => {
-  const scanner = new RecordScanner(await builderOf([null, null, null], Array(100).fill(['h', null])).build('zstd'), CHUNKED)
+  const scanner = new RecordScanner(builderOf([null, null, null], Array(100).fill(['h', null])).buildSync('zstd'), CHUNKED)
   const records: RecordView[] = []
   const scan = (maxBytes: number): Promise<boolean> =>
     scanner.scan({ select: () => 'take', admit: (bytes) => bytes <= maxBytes, accept: (record) => records.push(record) })
@@ -120,13 +120,13 @@ it('continues with the record that was not admitted, and counts its headers', as
 })
 
 it('reads a batch of more than 64 MiB, and names a record that is too large to decode', async () => {
-  const batch = await builderOf([Buffer.from('a'), Buffer.alloc(66 * MIB), Buffer.from('c')]).build('zstd')
+  const batch = builderOf([Buffer.from('a'), Buffer.alloc(66 * MIB), Buffer.from('c')]).buildSync('zstd')
   expect((await scanAll(batch, {}, (offset) => offset !== 1)).map(({ value }) => String(value))).toEqual(['a', 'c'])
   const error = { code: 'LIMIT_EXCEEDED', message: expect.stringMatching(/record at offset 1 has \d+ bytes.*read from offset 2/) }
   await expect(scanAll(batch, {})).rejects.toMatchObject(error)
 })
 
 it('refuses to decode a record with too many headers', async () => {
-  const batch = await builderOf([null, null], Array(140_000).fill(['', null])).build('zstd')
+  const batch = builderOf([null, null], Array(140_000).fill(['', null])).buildSync('zstd')
   await expect(scanAll(batch, {})).rejects.toThrow(/record at offset 1 has 140000 headers/)
 })

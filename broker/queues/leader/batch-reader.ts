@@ -12,7 +12,7 @@ import {
   readLastOffsetDelta,
   readRecordCount,
 } from '../../../protocol/records/batch-header.ts'
-import { compressionOfNumber, loadCodec } from '../../../protocol/compression/compression.ts'
+import { CODECS, compressionOfNumber } from '../../../protocol/compression/compression.ts'
 import { JOB_HEADER_PREFIX } from '../../../protocol/jobs/job-headers.ts'
 import { decompressIfSmall, scanBatch } from '../../../protocol/records/record-scanner.ts'
 import type { ReadMemory } from '../../limits/read-memory.ts'
@@ -52,7 +52,7 @@ export class BatchReader {
       for (const batch of batches) {
         // Include trailing markers and aborted batches, so that the queue does not stop just before them.
         if (offsets.length >= count && readRecordCount(batch) > 0) break
-        if (hasNodeProducerId(batch) || (await this.#mayHaveOptions(batch))) return { upTo, offsets, needsDecoding: true }
+        if (hasNodeProducerId(batch) || this.#mayHaveOptions(batch)) return { upTo, offsets, needsDecoding: true }
         upTo = await this.#addOffsets(batch, upTo, offsets, count + REST_RECORDS_MAX)
         readBytes += batch.length
         if (upTo <= readLastOffset(batch)) break
@@ -62,10 +62,10 @@ export class BatchReader {
   }
 
   /** Searches the bytes for the names of job options, which is much faster than decoding the records. */
-  async #mayHaveOptions(batch: Buffer): Promise<boolean> {
+  #mayHaveOptions(batch: Buffer): boolean {
     const codecId = codecOf(readBatchHeader(batch).attributes)
     if (codecId === 0 || readRecordCount(batch) === 0) return batch.includes(JOB_HEADER_PREFIX)
-    const codec = await loadCodec(compressionOfNumber(codecId))
+    const codec = CODECS[compressionOfNumber(codecId)]
     return decompressIfSmall(codec, batch.subarray(BATCH_HEADER_BYTES), AHEAD_BYTES)?.includes(JOB_HEADER_PREFIX) ?? true
   }
 

@@ -110,7 +110,7 @@ it('decompresses only a few MiB per turn when many readers start at once', async
   const { memory, time } = budgetOf(MIB)
   const builder = new BatchBuilder()
   builder.append(null, Buffer.alloc(MIB), 0)
-  const batch = await builder.build('zstd')
+  const batch = builder.buildSync('zstd')
   const scans = Array.from({ length: 20 }, () => scanBatch(batch, { select: () => 'skip' }, memory.scannerOptions))
   let count = 0
   for (const scan of scans) void scan.then(() => count++)

@@ -15,7 +15,7 @@ import {
 } from '../../../protocol/records/batch-header.ts'
 import { readRecords, splitBatches } from '../../../protocol/records/batch-reader.ts'
 import { withoutRecords, withRecords } from '../../../protocol/records/batch-rewrite.ts'
-import { COMPRESSIONS, loadCodec } from '../../../protocol/compression/compression.ts'
+import { CODECS, COMPRESSIONS } from '../../../protocol/compression/compression.ts'
 import { readMarker } from '../../../protocol/records/control-batch.ts'
 import { RecordCursor } from '../../../protocol/records/record-cursor.ts'
 import { readVarint, varintSize, writeVarint } from '../../../protocol/records/varint.ts'
@@ -50,7 +50,6 @@ const batches: fc.Arbitrary<Buffer> = fc
   })
 
 export async function seeds(seed: number): Promise<Buffer[]> {
-  for (const name of COMPRESSIONS) await loadCodec(name)
   return fc.sample(batches, { seed, numRuns: 200, noGlobalPlugins: true })
 }
 
@@ -151,28 +150,23 @@ function varintOf(value: number): Buffer {
 
 /** One target per codec, for decompression and the round trip. */
 export const compressionTargets: readonly Target[] = COMPRESSIONS.filter((name) => name !== 'none').map((name): Target => {
-  const codec = loadCodec(name)
-  let loaded: Awaited<typeof codec>
+  const codec = CODECS[name]
   return {
     name: `compression-${name}`,
     what: `${name} frames; the output respects the limit and survives a round trip`,
     outputBytesMax: PLAIN_BYTES_MAX,
     weight: 0.5,
-    async open() {
-      loaded = await codec
-    },
     async seeds(seed) {
       const plain = (await fc.sample(fc.uint8Array({ maxLength: 300 }), { seed, numRuns: 40, noGlobalPlugins: true })).map((array) =>
         Buffer.from(array),
       )
       const runs = [Buffer.alloc(5000, 'a'), Buffer.alloc(70_000), Buffer.from('abcabcabcabc'.repeat(50))]
-      const { compress } = await codec
-      return [...plain, ...runs].map((one) => Buffer.from(compress(one)))
+      return [...plain, ...runs].map((one) => Buffer.from(codec.compress(one)))
     },
     run(input) {
-      const plain = loaded.decompress(input, PLAIN_BYTES_MAX)
+      const plain = codec.decompress(input, PLAIN_BYTES_MAX)
       must(plain.length <= PLAIN_BYTES_MAX, `at most ${PLAIN_BYTES_MAX} bytes, these are ${plain.length}`)
-      if (plain.length <= 1024) must(loaded.decompress(loaded.compress(plain), plain.length + 1).equals(plain), 'the same bytes come back')
+      if (plain.length <= 1024) must(codec.decompress(codec.compress(plain), plain.length + 1).equals(plain), 'the same bytes come back')
     },
   }
 })

@@ -2,7 +2,6 @@
 import { ClusterClient } from '../../../client/cluster-client.ts'
 import { Tidemark } from '../../../client/connect.ts'
 import type { Connection, StreamEvents, Transport } from '../../../client/transport/transport.ts'
-import { COMPRESSIONS, loadCodec } from '../../../protocol/compression/compression.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import {
   DescribeClusterResponse,
@@ -252,10 +251,6 @@ export const responseTargets: readonly Target[] = [
     isWhole: true,
     seeds: (seed) => samples(CLIENT_CALLS, 'output', seed, 40, ANSWERS),
     fresh: (chance) => sample(CLIENT_CALLS, 'output', chance, ANSWERS),
-    // Preload the codecs, because a lazy import takes real time, during which the client's virtual timeouts would expire.
-    open: async () => {
-      await Promise.all(COMPRESSIONS.map(loadCodec))
-    },
     run: (input) => client.run(input),
     isTyped: isClientError,
     figures: () => client.figures(),

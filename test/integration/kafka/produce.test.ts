@@ -23,7 +23,7 @@ interface BatchOptions {
 async function batchOf(value: string, { producer, timestamp = Date.now(), compression }: BatchOptions = {}): Promise<Buffer> {
   const builder = new BatchBuilder()
   builder.append(null, Buffer.from(value), 0)
-  const batch = Buffer.from(await builder.build(compression, producer))
+  const batch = Buffer.from(builder.buildSync(compression, producer))
   for (const at of [AT.baseTimestamp, AT.maxTimestamp]) batch.writeBigInt64BE(BigInt(timestamp), at)
   updateChecksum(batch, 0)
   return batch

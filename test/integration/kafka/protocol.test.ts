@@ -7,7 +7,6 @@ import { API_VERSIONS, FIND_COORDINATOR, METADATA } from '../../../broker/transp
 import type { Tidemark } from '../../../client/index.ts'
 import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import { splitBatches } from '../../../protocol/records/batch-reader.ts'
-import { loadCodec } from '../../../protocol/compression/compression.ts'
 import { startTidemark, type TestTidemark } from '../../../testing/index.ts'
 import { RawClient } from '../../support/raw-kafka-client.ts'
 import { NEVER_MS } from '../../support/timeouts.ts'
@@ -138,7 +137,6 @@ describe('Produce', () => {
   })
 
   it('refuses zstd from clients that are too old to read it', async () => {
-    await loadCodec('zstd')
     const builder = new BatchBuilder()
     builder.append(Buffer.from('k'), Buffer.from('v'), TIME_MS)
     const topicData = [{ name: 't', partitionData: [{ index: 0, records: [Buffer.from(builder.buildSync('zstd'))] }] }]
@@ -151,7 +149,6 @@ describe('Produce', () => {
 
   it.each(['none', 'zstd'] as const)('names the records that a compacted topic refuses in a batch (%s)', async (compression) => {
     await tm.admin.createTopic('latest', { partitions: 1, configs: { 'cleanup.policy': 'compact' } })
-    if (compression !== 'none') await loadCodec(compression)
     const builder = new BatchBuilder()
     for (const key of ['a', null, 'b', null]) builder.append(key === null ? null : Buffer.from(key), Buffer.from('v'), TIME_MS)
     const { errorCode, recordErrors } = await produce(Buffer.from(builder.buildSync(compression)), { topic: 'latest' })

@@ -183,7 +183,7 @@ describe('a member of a share group', () => {
     const member = await Member.of('rest', 'm', 'rest')
     const batch = new BatchBuilder()
     for (const value of ['a', 'b', 'c']) batch.append(null, Buffer.from(value), Date.now(), [])
-    const partitionData = [{ index: 0, records: [await batch.build()] }]
+    const partitionData = [{ index: 0, records: [batch.buildSync()] }]
     await member.client.ask(PRODUCE, 9, { acks: -1, timeoutMs: 10_000, topicData: [{ name: 'rest', partitionData }] })
     expect(await member.fetch({ maxRecords: 1 })).toMatchObject({ values: ['a'] })
     const other = await Member.of('rest-too', 'm', 'rest')

@@ -2,7 +2,6 @@
 import type { Draft, Message } from '../../../../broker/transport/kafka/schema.ts'
 import { DELETE_RECORDS } from '../../../../broker/transport/kafka/schemas/admin.ts'
 import { FETCH, INIT_PRODUCER_ID, LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH, PRODUCE } from '../../../../broker/transport/kafka/schemas/data.ts'
-import { loadCodec } from '../../../../protocol/compression/compression.ts'
 import { requestFrame } from '../../../support/raw-kafka-client.ts'
 import { batchOf, disputedBatches, oddBatches, TIME_MS } from './batches.ts'
 import { type Side, until, versionsOf } from './side.ts'
@@ -19,7 +18,6 @@ function produceOf(name: string, batch: Buffer | null, more: Partial<Produce> = 
 }
 
 export async function produce(side: Side): Promise<void> {
-  await Promise.all(CODECS.map(loadCodec))
   for (const version of versionsOf(PRODUCE)) {
     const topic = `produce-${version}`
     await side.createTopic(topic, 2)
