@@ -1,6 +1,4 @@
 /** The archive service of a node. It schedules the work of the partitions that the node leads, and reports its progress. */
-import { enableFeature } from '../../controller/requests/enable-feature.ts'
-import { levelOf } from '../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Log, Timer } from '../../runtime/runtime.ts'
@@ -16,7 +14,7 @@ import type { PointName } from './layout.ts'
 import { PartitionArchive, type Step } from './partition-archive.ts'
 import { RestorePoints } from './points/restore-points.ts'
 import { listPoints } from './points/series.ts'
-import { isArchivedTopic, type NodeProgress } from './progress.ts'
+import type { NodeProgress } from './progress.ts'
 import { type ArchiveDeps, type ArchiveServices, sweepPeriodMs } from './services.ts'
 import { SharedStore } from './shared-store.ts'
 import type { OpenStore } from './store/object-store.ts'
@@ -72,8 +70,7 @@ export class Archive implements ArchiveServices {
   /** For each restored topic that still borrows objects, the ids of the topics that own them. */
   readonly #lenders = new Map<string, ReadonlySet<string>>()
   #pointListing: { readonly points: Promise<PointName[]>; readonly untilMs: number } | undefined
-  #isWorkingForCluster = false
-  #error: TidemarkError | undefined
+  #isBackingUp = false
 
   constructor(node: ArchiveDeps, open: OpenStore = (options) => openStore(options, node.runtime)) {
     const { runtime, config, view } = node
@@ -102,7 +99,7 @@ export class Archive implements ArchiveServices {
   }
 
   isActive(): boolean {
-    return this.node.config.archive.url !== '' && this.node.view.image.featureLevel >= levelOf('archive')
+    return this.node.config.archive.url !== ''
   }
 
   isLender(topicId: string): boolean {
@@ -146,7 +143,7 @@ export class Archive implements ArchiveServices {
         progress: this.#archiveOf(one).progress,
       }))
       .filter(({ progress }) => progress !== undefined)
-    return { partitions, error: this.#error ?? this.#backup.error ?? this.sharedStore.error }
+    return { partitions, error: this.#backup.error ?? this.sharedStore.error }
   }
 
   /** Not part of `report`, because metrics and health checks do not need it. */
@@ -181,8 +178,7 @@ export class Archive implements ArchiveServices {
   }
 
   #archivedPartitions(): PartitionArchive[] {
-    const { partitions, view } = this.node
-    const led = partitions.open().filter((one) => this.#isElected(one) && isArchivedTopic(view.image, one.topic, one.config))
+    const led = this.node.partitions.open().filter((one) => this.#isElected(one) && one.config.isArchived)
     return led.map((partition) => this.#archiveOf(partition))
   }
 
@@ -221,24 +217,16 @@ export class Archive implements ArchiveServices {
     for (const partition of this.node.partitions.open()) if (this.#isElected(partition)) this.#archiveOf(partition)
     this.points.taker.takeIfDue()
     for (const partition of [...this.#led.keys()]) this.#review(partition)
-    if (this.isActive()) void Promise.all([this.sharedStore.checkIfDue(), this.diverged.refreshIfDue()])
-    if (this.node.config.archive.url === '' || this.#isWorkingForCluster) return
-    this.#isWorkingForCluster = true
-    void this.#workForCluster().finally(() => {
-      this.#isWorkingForCluster = false
-    })
+    if (!this.isActive()) return
+    void Promise.all([this.sharedStore.checkIfDue(), this.diverged.refreshIfDue(), this.#backUpIfDue()])
   }
 
-  async #workForCluster(): Promise<void> {
-    try {
-      await enableFeature(this.node, 'archive', this.#closed.signal)
-      this.#error = undefined
-    } catch (error) {
-      this.#error = TidemarkError.from(error)
-      this.failed(this.#error, {})
-      return
-    }
-    const error = await this.#backup.runIfDue()
+  async #backUpIfDue(): Promise<void> {
+    if (this.#isBackingUp) return
+    this.#isBackingUp = true
+    const error = await this.#backup.runIfDue().finally(() => {
+      this.#isBackingUp = false
+    })
     if (error !== undefined) this.failed(error, {})
   }
 

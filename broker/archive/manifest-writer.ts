@@ -6,7 +6,6 @@
  * includes everything that the epoch has committed.
  */
 import { EMPTY_ARCHIVE } from '../../controller/metadata/archives.ts'
-import { checkAllNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import type { MetadataImage, TopicMetadata } from '../../controller/metadata/image.ts'
 import { replicaCount, topicById } from '../../controller/metadata/lookup.ts'
 import { configLayers } from '../../controller/metadata/topic-defaults.ts'
@@ -109,9 +108,7 @@ export class ManifestWriter {
   async continueAfter(name: string): Promise<void> {
     const epoch = epochOfManifest(name) ?? -1
     if (epoch === this.leaderEpoch) this.#number = Math.max(this.#number, numberOfManifest(name))
-    if (epoch <= this.leaderEpoch) return
-    checkAllNodesSupport(this.services.node.view.image, 'archive-epochs')
-    await this.startEpoch(epoch + 1)
+    if (epoch > this.leaderEpoch) await this.startEpoch(epoch + 1)
   }
 
   /** Requests a later leader epoch until this one has ended, and then rejects. */

@@ -1,9 +1,5 @@
 /** What a node reports about its archiving, and when that needs an operator's attention. */
-import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
-import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
-import { TRANSACTION_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
-import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 import type { PointCoverage } from './points/steps.ts'
 
 /** How long records may wait beyond `archive.every`, which leaves time for the upload. */
@@ -61,11 +57,6 @@ export interface NodeProgress {
   readonly error: TidemarkError | undefined
   /** The node's `archive.every`. Undefined if it has no `archive.url`. */
   readonly everyMs?: number | undefined
-}
-
-/** Only a restore point uses the state of transactions, and older nodes do not upload it. */
-export function isArchivedTopic(image: MetadataImage, name: string, config: TopicConfig): boolean {
-  return config.isArchived && (name !== TRANSACTION_STATE_TOPIC || allNodesSupport(image, 'restore-points'))
 }
 
 export function isBehind(progress: PartitionProgress | undefined, everyMs: number): boolean {

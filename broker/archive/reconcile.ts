@@ -5,7 +5,6 @@
  * rolled back, by a disk snapshot or by quorum recovery, it can be the only copy of later records.
  */
 import { archivedBelow, EMPTY_ARCHIVE } from '../../controller/metadata/archives.ts'
-import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import { AT, readBaseOffset, readLastOffset } from '../../protocol/records/batch-header.ts'
 import { splitBatches } from '../../protocol/records/batch-reader.ts'
 import { mayDifferByCompaction } from '../../protocol/records/batch-rewrite.ts'
@@ -48,7 +47,7 @@ export async function reconcile(writer: ManifestWriter): Promise<void> {
 }
 
 async function reconcileWith(writer: ManifestWriter, stored: Manifest, name: string): Promise<void> {
-  const { partition, services } = writer
+  const { partition } = writer
   const committed = await writer.load().catch(ifCorrupt)
   const isUsable = stored.endOffset >= (partition.archiveState?.endOffset ?? 0)
   if (partition.isBehindArchive) {
@@ -58,7 +57,7 @@ async function reconcileWith(writer: ManifestWriter, stored: Manifest, name: str
   const { logEndOffset, logStartOffset } = partition.log
   const relation = await compare(writer, stored, logEndOffset)
   // The positions in an internal topic would skip the records of a partition that has diverged.
-  const mayAdvance = !isInternalTopic(partition.topic) && allNodesSupport(services.node.view.image, 'archive-epochs')
+  const mayAdvance = !isInternalTopic(partition.topic)
   if (relation === 'covered') {
     const hasGap = writer.name !== '' && logStartOffset > committedEnd(writer)
     if (isUsable && (committed === undefined || hasGap)) await continueWith(writer, stored)

@@ -10,7 +10,6 @@ import { linkAbort } from '../../runtime/abort.ts'
 import type { ArchiveReader } from './archive-reader.ts'
 import { retentionStartMs } from './manifest.ts'
 import type { ManifestWriter } from './manifest-writer.ts'
-import { isArchivedTopic } from './progress.ts'
 
 /** How long DeleteRecords waits for the upload of its records. */
 const UPLOAD_WAIT_MS = 3000
@@ -19,7 +18,7 @@ type UploadUpTo = (offset: number, signal: AbortSignal) => Promise<void>
 
 /** Whether new records of the partition are uploaded. */
 export function isCopying({ services, partition }: ManifestWriter): boolean {
-  return services.isActive() && isArchivedTopic(services.node.view.image, partition.topic, partition.config)
+  return services.isActive() && partition.config.isArchived
 }
 
 /** While the store or the controller is unavailable, or after leadership has moved, retention is left to the next pass. */

@@ -24,7 +24,7 @@ export interface ArchiveServices {
   /** Bounds the objects that are in memory for an upload. */
   readonly uploads: Semaphore
   readonly counters: { uploadedBytes: number; failureCount: number }
-  /** Whether the node has an `archive.url` and the cluster has the feature level of the archive. */
+  /** Whether the node has an `archive.url`. */
   isActive(): boolean
   /** Whether a restored partition of this cluster still reads objects of the topic. */
   isLender(topicId: string): boolean

@@ -2,7 +2,6 @@
  * Runs one route on one node. Each *round* reads from the source partitions that the node leads, and commits the copies and the new
  * positions in one transaction. After a failed round the positions are loaded again, so the outcome of that round need not be known.
  */
-import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import type { StoredRoute } from '../../controller/metadata/routes.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -182,7 +181,6 @@ export class Copier {
       route,
       filter: this.#filter,
       copiedKeys,
-      mayStoreSettled: allNodesSupport(broker.view.image, 'table-routes'),
       writer,
       reserveRoom: await targetRoom(broker, broker.view.image.topics.get(route.target)),
       targetPartitionCount: broker.view.image.topics.get(route.target)?.partitions.length ?? 1,

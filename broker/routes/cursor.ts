@@ -26,8 +26,6 @@ export interface Round {
   readonly filter: DecodingFilter
   /** Set if the route deletes the keys that no longer match. */
   readonly copiedKeys: CopiedKeys | undefined
-  /** Whether every node can parse a position that has `settledBelow`. */
-  readonly mayStoreSettled: boolean
   readonly writer: TopicWriter
   /** Set if the target has a backlog limit. */
   readonly reserveRoom: ReserveRoom | undefined
@@ -93,7 +91,7 @@ export class Cursor {
       copied: position.copied + copied,
       filtered: position.filtered + filtered,
       lost: position.lost + lost,
-      settledBelow: round.mayStoreSettled && isCompacted(this.partition.config) ? Math.max(settledBelow, upTo) : 0,
+      settledBelow: isCompacted(this.partition.config) ? Math.max(settledBelow, upTo) : 0,
     })
     if (refused === undefined) return nextOffset > from
     throw refused.error

@@ -1,5 +1,4 @@
 /** Checks that nothing else uses the group of a new route or webhook. */
-import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import { checkResourceName, nameInUse, type ResourceKind } from '../../controller/metadata/named-resources.ts'
 import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { listQueues, type ListQueuesDeps } from '../queues/list-queues.ts'
@@ -18,9 +17,7 @@ const IS_IN_USE: Readonly<Record<ResourceKind, (queue: QueueSummary) => boolean>
 /** Throws if a queue, a consumer group or a resource of the other kind has the name. Removes the positions of a deleted route. */
 export async function checkGroupUnused(broker: GroupNameDeps, kind: ResourceKind, name: string): Promise<void> {
   await precheckGroup(broker, kind, name)
-  const { image } = broker.view
-  // A coordinator that is too old for routes cannot be asked.
-  if (!image.topics.has(CONSUMER_OFFSETS_TOPIC) || !allNodesSupport(image, 'routes')) return
+  if (!broker.view.image.topics.has(CONSUMER_OFFSETS_TOPIC)) return
   if ((await clearPositions(broker, name)).isConsumerGroup) throw nameInUse(kind, name, 'consumer group')
 }
 

@@ -40,7 +40,7 @@ export interface Schedule extends ScheduleDefinition {
   readonly lastMs: number | undefined
   /** The idempotency key of the last run-now request. */
   readonly changeId: number
-  /** The user whose permissions the runs use. Undefined if the schedule was created before all nodes supported owners. */
+  /** The user whose permissions the runs use. Undefined if the schedule was stored by a version without owners. */
   readonly owner: ScheduleOwner | undefined
 }
 
@@ -71,7 +71,7 @@ export interface ScheduleStep {
 
 /**
  * Applies a user's change to a schedule. Returns undefined if the change has no effect, and throws if it is invalid. `caller` is the
- * requesting user, or undefined until all nodes support schedule owners.
+ * requesting user.
  */
 export function afterChange(
   current: Schedule | undefined,

@@ -4,7 +4,6 @@
  */
 
 import { accessKey } from '../../controller/metadata/access.ts'
-import { allNodesSupport, checkAllNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Access } from '../access/access.ts'
 import { credentialDigest } from '../access/forwarded-caller.ts'
@@ -29,13 +28,8 @@ type Node = Pick<AccessServices, 'guard' | 'view'>
  */
 const accesses = new WeakMap<ScheduleOwner, Access>()
 
-/**
- * Returns the caller's identity, to be stored as a schedule's owner. Returns undefined while any node does not support owners, because such
- * a node would drop the owner when it ran the schedule. In that case, an `adopt` change throws `UPGRADE_REQUIRED`.
- */
-export function ownerFor({ view }: Node, { kind }: ScheduleChange, { principal, identity }: Access): ScheduleOwner | undefined {
-  if (kind === 'adopt') checkAllNodesSupport(view.image, 'schedule-owners')
-  if (!allNodesSupport(view.image, 'schedule-owners')) return undefined
+/** Returns the caller's identity, to be stored as a schedule's owner. */
+export function ownerFor({ principal, identity }: Access): ScheduleOwner {
   const credential = identity?.login?.credential
   return {
     principal,

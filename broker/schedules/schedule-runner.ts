@@ -129,7 +129,7 @@ export class ScheduleRunner {
     authorizeChange(access, change, current)
     checkTakeover(this.#broker, access, change, current)
     if (change.kind !== 'pause' && change.kind !== 'delete') this.#broker.time.checkDecided()
-    const step = afterChange(current, change, this.#host.nowMs(), nextRun, ownerFor(this.#broker, change, access))
+    const step = afterChange(current, change, this.#host.nowMs(), nextRun, ownerFor(access))
     if (step === undefined) return current && describeSchedule(this.#broker, current)
     if (current === undefined && this.#schedules.size >= SCHEDULES_MAX)
       throw new TidemarkError(

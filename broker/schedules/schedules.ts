@@ -15,7 +15,6 @@ import type { NodeServices } from '../membership/services.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { Router } from '../records/router.ts'
 import { type Caller, type RetriedCall, THIS_NODE } from '../records/router.ts'
-import { isPlacedByTopic } from './delay-feature.ts'
 import type {
   CancelDelayedRecordsRequest,
   CancelDelayedRecordsResponse,
@@ -86,7 +85,6 @@ export class Schedules {
    */
   readonly #forwardedBudget: ByteBudget
   readonly #testClock: { readonly offsetMs: number } | undefined
-  #roundRobin = 0
 
   constructor(broker: SchedulesDeps, testClock?: { readonly offsetMs: number }) {
     const { config, view, controller, runtime, partitions } = broker
@@ -158,7 +156,7 @@ export class Schedules {
     budget.take(bytes)
     try {
       await this.#leadership.ensureTopic()
-      return await this.atShard(caller, this.#shardFor(request), {
+      return await this.atShard(caller, this.#shardFor(request.topic), {
         kind: 'write',
         permissions: [['write', 'topic', request.topic]],
         local: (shard) => this.#storeIn(shard, request),
@@ -195,7 +193,7 @@ export class Schedules {
   /** The first page of the delayed records that were sent to a topic and are due in this range. It checks no permission. */
   async firstPending({ name: topic, topicId }: Pick<TopicMetadata, 'name' | 'topicId'>, dueFromMs: number, dueBeforeMs: number) {
     if ((await this.shardCount()) === 0) return { records: [], hasMore: false }
-    const [shard, filter] = [this.topic.partitionOf(topic)?.number ?? 0, { dueFromMs, dueBeforeMs }]
+    const [shard, filter] = [this.#shardFor(topic), { dueFromMs, dueBeforeMs }]
     const page = await this.atShard(THIS_NODE, shard, {
       kind: 'read',
       local: (localShard) => listInShard(localShard, { shard, topicId, filter, cursor: undefined }, PENDING_PAGE_RECORDS),
@@ -211,7 +209,7 @@ export class Schedules {
   /** Finds the record of a delayed job, and delivers it early if requested. It checks no permission. */
   async findJob(request: DelayedJobRequest, caller: Caller = THIS_NODE): Promise<DelayedJobResponse> {
     if ((await this.shardCount()) === 0) return { isFound: false, duplicates: [] }
-    return this.atShard(caller, this.topic.partitionOf(request.topic)?.number ?? 0, {
+    return this.atShard(caller, this.#shardFor(request.topic), {
       kind: 'idempotent',
       local: (shard) => findJobInShard(shard, request),
       remote: (node) => node.findDelayedJob(request),
@@ -283,18 +281,9 @@ export class Schedules {
     throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', message, { retryAfterMs: 100, outcome: 'failed' })
   }
 
-  /**
-   * Chooses the shard that stores the records. All delayed records of a topic go to one shard, whose log defines their order and
-   * deduplicates retries. During a rolling upgrade the choice must match that of older nodes: by producer id if there is one, and otherwise
-   * any shard, preferably a local one.
-   */
-  #shardFor({ topic, producer }: DelayRequest): number {
-    if (isPlacedByTopic(this.#broker.view.image)) return this.topic.partitionOf(topic)?.number ?? 0
-    const count = this.topic.metadata?.partitions.length ?? 1
-    if (producer !== undefined) return producer.id % count
-    const roundRobin = this.#roundRobin++
-    const localShards = this.#leadership.partitionNumbers()
-    return localShards[roundRobin % localShards.length] ?? roundRobin % count
+  /** All delayed records of a topic go to one shard, whose log defines their order and deduplicates retries. */
+  #shardFor(topic: string): number {
+    return this.topic.partitionOf(topic)?.number ?? 0
   }
 
   #shardOf(number: number): ScheduleShard {

@@ -2,7 +2,6 @@
  * The schema registry's coordinator, which is the leader of `__schemas-0`. Ids and references span subjects, so the whole registry is one
  * entity. A change waits for the parser and the controller between reading the state and writing it, so changes run one at a time.
  */
-import { enableFeature } from '../../controller/requests/enable-feature.ts'
 import { SCHEMA_ID_MAX } from '../../controller/metadata/schema-ids.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { SCHEMAS_TOPIC } from '../../protocol/naming/internal-topics.ts'
@@ -85,9 +84,8 @@ export class Registry {
     return this.#shards.memoryBytes
   }
 
-  async create(): Promise<void> {
-    await enableFeature(this.#node, 'schemas')
-    await this.#shards.ensureTopic()
+  create(): Promise<void> {
+    return this.#shards.ensureTopic()
   }
 
   /** Handles a request as the coordinator. */

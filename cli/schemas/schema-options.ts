@@ -1,4 +1,4 @@
-/** The options of the commands that write or print keys and values. The schema code is loaded only if it is needed. */
+/** The options of the commands that write or print keys and values. */
 import type { Command } from 'commander'
 import type { Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -17,9 +17,6 @@ export interface DecodeFlags {
   readonly registry?: string
 }
 
-/** Below this feature level, the built-in registry has never been used. */
-const REGISTRY_LEVEL = 7
-
 const REGISTRY = ['--registry <url>', 'use this external schema registry'] as const
 
 export function withEncodeOptions(command: Command): Command {
@@ -34,19 +31,13 @@ export function withDecodeOptions(command: Command): Command {
   return command.option('--decode', 'convert Avro, Protobuf and JSON Schema records to JSON').option(...REGISTRY)
 }
 
-/** Returns undefined if records are written unchanged. With `json`, records can name their own schemas. */
-export async function encoderOf(
-  tm: Tidemark,
-  topic: string,
-  flags: EncodeFlags & { readonly json?: boolean },
-): Promise<TopicEncoder | undefined> {
-  const { encode, message, registry, json } = flags
+/** Returns undefined if records are written unchanged. */
+export async function encoderOf(tm: Tidemark, topic: string, flags: EncodeFlags): Promise<TopicEncoder | undefined> {
+  const { encode, message, registry } = flags
   if (encode === false) {
     if ((message ?? registry) !== undefined) throw new TidemarkError('USAGE', '--no-encode cannot be combined with --message or --registry')
     return undefined
   }
-  if ((encode ?? message ?? registry ?? json) === undefined && ((await tm.admin.describeCluster()).featureLevel ?? 0) < REGISTRY_LEVEL)
-    return undefined
   return (await import('./topic-encoder.ts')).TopicEncoder.open(tm, topic, flags)
 }
 

@@ -179,12 +179,6 @@ export async function restoreCluster(client: ClusterClient, options: RestoreClus
     topics.push(...step.topics.map(restoredTopicOf))
     for (const warning of step.warnings) warnings.add(warning)
     options.onProgress?.({ restoredTopics: topics.length, remainingTopics: step.remainingTopics })
-    // A node of an earlier version ignores the time. It has then restored the first topics from the newest records.
-    if (request.untilMs !== undefined && step.pointMs === 0)
-      throw new TidemarkError(
-        'UPGRADE_REQUIRED',
-        'the nodes do not support restore points; start again with an empty cluster of this version',
-      )
     laterCount += step.laterOffsets
     if (!step.done) continue
     if (laterCount > 0)

@@ -130,7 +130,7 @@ export class ScheduleAdmin {
 
   /**
    * Makes the caller the owner of a schedule. The schedule then writes with the caller's permissions, until the caller's current password
-   * or token is revoked. Throws `UPGRADE_REQUIRED` if any node is too old to support schedule owners.
+   * or token is revoked.
    */
   async adopt(name: string, options: AdminCall = {}): Promise<void> {
     checkCall(options, 'schedules.adopt', { name })

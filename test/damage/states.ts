@@ -4,7 +4,7 @@ import { MemoryRaftStore } from '../../controller/quorum/memory-raft-store.ts'
 import type { RaftState } from '../../controller/quorum/raft-store.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { startReceiver } from '../compatibility/webhook-receiver.ts'
-import { ARCHIVE_CONFIG, untilArchiving } from '../sim/archive-workload.ts'
+import { ARCHIVE_CONFIG } from '../sim/archive-workload.ts'
 import { SIM_CONFIG, SimCluster } from '../sim/cluster.ts'
 import type { SimNode } from '../sim/node.ts'
 import type { SimBucket } from '../sim/object-store.ts'
@@ -69,7 +69,6 @@ const SEED_STEP = 3
 export async function firstRun(seed: number, nodeCount: number, hasAbortedIndex: boolean): Promise<SavedCluster> {
   const cluster = withRecordingDisks(new SimCluster({ seed: 1 + 3 * SEED_STEP * seed, nodeCount, config: CONFIG }))
   await cluster.begin()
-  await untilArchiving(cluster)
   const client = cluster.openClient()
   using receiver = await startReceiver()
   await cluster.run(createFeatures(client, nodeCount, receiver.url))

@@ -1,6 +1,6 @@
 /** Prints the daily requests and bytes of the example under "Cost" in docs/operations/tiered-storage.md. The argument is the number of simulated days. */
 import { loadNodeConfig } from '../../broker/config/config.ts'
-import { ARCHIVE_CONFIG, untilArchiving } from './archive-workload.ts'
+import { ARCHIVE_CONFIG } from './archive-workload.ts'
 import { SimCluster } from './cluster.ts'
 
 const PARTITIONS = 10
@@ -37,7 +37,6 @@ bucket.onRequest = ({ method, key }) => {
 }
 
 await cluster.begin()
-await untilArchiving(cluster)
 const { tm } = cluster.openClient()
 await cluster.run(tm.admin.createTopic('orders', { partitions: PARTITIONS, replicas: 1 }))
 const producer = tm.producer()

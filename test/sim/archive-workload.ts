@@ -11,7 +11,6 @@
 import '../../client/admin/archive-calls.ts'
 import type { NodeConfig } from '../../broker/config/node-config.ts'
 import type { Transaction } from '../../client/transactions/types.ts'
-import { levelOf } from '../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { sleep } from '../../protocol/retry.ts'
 import { between, type Chance, pick, streamOf } from '../support/random.ts'
@@ -56,12 +55,6 @@ const TOPICS = [UNLIMITED, LIMITED, LATEST] as const
 const LIMITS = [{ 'retention.ms': '2s' }, { 'retention.bytes': '2KiB' }, {}] as const
 const KEYS = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']
 const STORE_FAULTS: readonly StoreFault[] = ['rejected', 'response lost', 'hangs', 'late']
-
-/** Waits until the cluster has the feature level of the archive. Until then, retention does not wait for uploads. */
-export async function untilArchiving(cluster: SimCluster): Promise<void> {
-  const isEnabled = (): boolean => cluster.nodes.every((node) => (cluster.imageOf(node)?.featureLevel ?? 0) >= levelOf('archive'))
-  if (!(await cluster.until(isEnabled, HEAL_MS))) throw new Broken('the archive is not enabled')
-}
 
 export class ArchiveWorkload {
   readonly #cluster: SimCluster

@@ -8,7 +8,7 @@
 import type { Tidemark } from '../../client/connect.ts'
 import type { Transaction } from '../../client/transactions/types.ts'
 import { checkLatestValues } from './archive-checks.ts'
-import { ARCHIVE_CONFIG, untilArchiving } from './archive-workload.ts'
+import { ARCHIVE_CONFIG } from './archive-workload.ts'
 import { SimCluster } from './cluster.ts'
 import { Broken, must } from './oracles.ts'
 import { HEAL_MS } from './recovery-checks.ts'
@@ -36,7 +36,6 @@ export async function checkRestore(original: SimCluster, ledger: TransactionLedg
   for (const [key, object] of copy.objects) cluster.bucket.objects.set(key, object)
   try {
     await cluster.begin()
-    await untilArchiving(cluster)
     const { tm } = cluster.openClient('restorer')
     const { asOf } = await cluster.run(tm.admin.archive.restoreCluster({ replicas: 1 }))
     must(asOf?.getTime() === copy.point.timeMs, `the point of ${asOf?.toISOString()} is restored`)

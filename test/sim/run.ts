@@ -2,7 +2,7 @@
  * One simulation run: a cluster with clients, a phase of seeded faults, and a recovery phase in which the cluster must become healthy
  * again.
  */
-import { ARCHIVE_CONFIG, ArchiveWorkload, TIERED, untilArchiving } from './archive-workload.ts'
+import { ARCHIVE_CONFIG, ArchiveWorkload, TIERED } from './archive-workload.ts'
 import { SimCluster } from './cluster.ts'
 import { DAMAGE_CONFIG, dataFaultOf, Faults } from './faults.ts'
 import { GroupWorkload } from './group-workload.ts'
@@ -136,7 +136,6 @@ async function play(
   const { seed } = cluster
   const chance = streamOf(seed, 'workload')
   await cluster.begin()
-  if (hasArchive) await untilArchiving(cluster)
   const admin = cluster.openClient('admin').tm.admin
   await cluster.run(admin.createTopic('orders', { partitions: 2, replicas: 3, configs: hasArchive ? TIERED : { 'segment.ms': '1s' } }))
   await cluster.run(

@@ -2,7 +2,6 @@
  * Deletes topics so that they can be undeleted: the leaders first stop accepting records, and upload the rest. If that fails, the topics
  * are deleted with a warning, because an outage of the store must not keep an operator from freeing the disks.
  */
-import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { MetadataImage, TopicMetadata } from '../../../controller/metadata/image.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import type { DeleteTopicsRequest, TopicResults } from '../../../controller/requests/requests.ts'
@@ -70,9 +69,7 @@ export async function deleteArchivedTopics(
   const uploads = await uploadAll(context, broker, topics)
   // A permission may have been revoked during the uploads.
   for (const name of request.names) context.access.check('delete', 'topic', name)
-  // An older coordinator would not keep the positions.
-  const restorable = allNodesSupport(view.image, 'undeletion') ? uploads : []
-  const finalUploads = { untilMs: Math.min(Number.MAX_SAFE_INTEGER, Math.floor(time.atMost() + config.archive.keptMs)), topics: restorable }
+  const finalUploads = { untilMs: Math.min(Number.MAX_SAFE_INTEGER, Math.floor(time.atMost() + config.archive.keptMs)), topics: uploads }
   const response = await commit({ ...request, finalUploads })
   const byName = new Map(uploads.map((upload) => [upload.name, upload]))
   return {
@@ -129,7 +126,6 @@ async function uploadTopic(
 /** Returns the leader epochs in which the partitions are sealed. Throws unless they are archived to their ends. */
 async function sealTopic(context: RequestContext, broker: DeleteDeps, topicId: string, signal: AbortSignal): Promise<number[]> {
   const { view, router } = broker
-  checkAllNodesSupport(view.image, 'undeletion')
   // A concurrent request may have deleted the topic.
   const current = (): TopicMetadata['partitions'] => topicById(view.image, topicId)?.partitions ?? []
   const known = current()
@@ -168,7 +164,7 @@ export async function sealPartitions(
   const { nodeId } = broker.config
   broker.checkServing()
   const { archive } = broker
-  if (!archive.isActive()) throw new TidemarkError('UNAVAILABLE', `node ${nodeId} has no archive.url, or is enabling the archive`)
+  if (!archive.isActive()) throw new TidemarkError('UNAVAILABLE', `node ${nodeId} has no archive.url`)
   const seal = async (partition: number): Promise<SealedPartition> => {
     const replica = broker.partitions.peekById(topicId, partition)
     if (replica === undefined) throw new TidemarkError('LEADER_NOT_AVAILABLE', `partition ${partition} is not open on node ${nodeId}`)

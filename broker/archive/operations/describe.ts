@@ -11,7 +11,6 @@ import { type Router, THIS_NODE } from '../../records/router.ts'
 import type { Archive } from '../archive.ts'
 import { isCovered } from '../points/steps.ts'
 import {
-  isArchivedTopic,
   isBehind,
   type MetadataProgress,
   type NodeProgress,
@@ -97,7 +96,7 @@ export async function describeArchive(
   return {
     url: seesStore ? broker.config.archive.url : '',
     clusterId: image.clusterId,
-    topics: topics.map((topic) => topicStatus(image, topic, byLeader, everyMs, seesStore)),
+    topics: topics.map((topic) => topicStatus(topic, byLeader, everyMs, seesStore)),
     metadata: reports.find(({ metadata }) => metadata !== undefined)?.metadata,
     nodeErrors: seesStore ? errors.filter(({ error }) => error !== undefined) : [],
     enabled,
@@ -150,8 +149,6 @@ function collectReports(broker: DescribeDeps, topics: string[]): Promise<NodeRep
 }
 
 function nodeError({ nodeId, failure, everyMs, error }: NodeReport, isEnabled: boolean): TidemarkError | undefined {
-  if (failure?.code === 'UNSUPPORTED')
-    return isEnabled ? new TidemarkError('UPGRADE_REQUIRED', `node ${nodeId} runs a version without the archive; upgrade it`) : undefined
   if (failure !== undefined) return new TidemarkError('UNAVAILABLE', `node ${nodeId} sent no report: ${failure.message}`)
   if (everyMs !== undefined || !isEnabled) return error
   const message = `node ${nodeId} has no archive.url, so the partitions that it leads are not archived; set it on every node`
@@ -164,7 +161,6 @@ function selectTopics({ topics }: MetadataImage, names: readonly string[]): Topi
 }
 
 function topicStatus(
-  image: MetadataImage,
   topic: TopicMetadata,
   byLeader: ReadonlyMap<string, PartitionReport>,
   everyMs: number,
@@ -187,7 +183,7 @@ function topicStatus(
       behind: isBehind(report?.progress, everyMs),
     }
   })
-  return { name, enabled: isArchivedTopic(image, name, config), partitions }
+  return { name, enabled: config.isArchived, partitions }
 }
 
 /** Replaces the error message, which may name the bucket and the endpoint, with the generic text of its code. */

@@ -9,7 +9,6 @@
  */
 import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import { machineCount } from '../../../controller/metadata/machines.ts'
-import { allNodesSupport, type Feature, levelOf } from '../../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { topicById, undrainedBrokers } from '../../../controller/metadata/lookup.ts'
 import { idAfterLoss } from '../../../controller/metadata/schema-ids.ts'
@@ -114,7 +113,9 @@ export async function restoreCluster(
   // The newest state of the transactions would not match the other topics. Without it, the open ones are aborted.
   const topics = point?.topics() ?? (await catalog.topics()).filter(({ isDeleted, name }) => !isDeleted && name !== TRANSACTION_STATE_TOPIC)
   checkTarget(restore, image, topics)
-  for (const feature of featuresOf(archived)) await enableFeature(broker, feature, context.signal)
+  // A node of version 0.4.0 would ignore an ACL for a network.
+  if (archived.access.values().some(({ $case, value }) => $case === 'acl' && !matchesAsText(value.host)))
+    await enableFeature(broker, 'acl-networks', context.signal)
   if (image.topics.values().every(({ internal }) => internal)) await noteClusterPoint(services, catalog, point, context.signal)
   await skipSchemaIds(restore)
   const { records } = imageToSnapshot(archived)
@@ -173,20 +174,8 @@ async function selectSource(
   return { catalog: isPointNewer ? new Catalog(store, clusterId, lastPoint.image, signal) : catalog, point, lastPoint }
 }
 
-/** The features that the archived metadata needs. Older nodes would drop the salts of access keys, and ignore an ACL for a network. */
-function* featuresOf({ mirrors, topology, access }: MetadataImage): Generator<Feature> {
-  yield 'archive'
-  if (mirrors.size > 0) yield 'mirrors'
-  if (topology.bytes > 0) yield 'exchanges'
-  if (access.values().some(({ $case, value }) => $case === 'token' && value.keySalt !== undefined)) yield 'sqs'
-  if (access.values().some(({ $case, value }) => $case === 'acl' && !matchesAsText(value.host))) yield 'acl-networks'
-}
-
 /** Running producers and restored records can use schema ids that the archive does not know. */
 async function skipSchemaIds({ services: { node }, catalog, archived, context }: Restore): Promise<void> {
-  if (Math.max(archived.featureLevel, catalog.image.featureLevel) < levelOf('schemas') && !allNodesSupport(node.view.image, 'schemas'))
-    return
-  await enableFeature(node, 'schemas', context.signal)
   const highestId = Math.max(archived.highestSchemaId, catalog.image.highestSchemaId)
   const atLeast = idAfterLoss(highestId, node.time.atMost())
   if (atLeast > node.view.image.highestSchemaId) await node.controller.send('allocateSchemaId', { atLeast }, context)

@@ -1,7 +1,5 @@
 /** Restores one topic, under its own name or a new one. */
 import { createHash } from 'node:crypto'
-import { enableFeature } from '../../../controller/requests/enable-feature.ts'
-import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { MetadataImage, TopicMetadata } from '../../../controller/metadata/image.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { pausedByRestore } from '../../../controller/metadata/restore.ts'
@@ -83,12 +81,11 @@ export async function restoreTopic(
   const hasDefaultReplicas = request.replicas ? false : source.hasDefaultReplicas
   const target = { name, ...ids, replicas: request.replicas || source.replicas, hasDefaultReplicas, configs: settings, deadLetters }
   authorize(access, targetPermissions(name, settings))
-  await enableFeature(broker, 'archive', signal)
   await checkCreatable(context, broker, { ...target, partitions: source.partitions })
   const { untilMs, includeDeleted } = request
   // Job ids and route origins contain the topic's name, so only a copy under another name may use the offsets of missing records.
   const mayLackRecords = restorable?.complete !== true || untilMs !== undefined
-  const skipsOffsets = name === source.name && mayLackRecords && allNodesSupport(broker.view.image, 'offset-gaps')
+  const skipsOffsets = name === source.name && mayLackRecords
   const restore = { catalog, source, target, untilMs, includeDeleted, isUndeletion: restorable !== undefined, skipsOffsets, signal }
   const { topic, response } = await prepare(services, restore, restoreId)
   // A permission may have been revoked while the manifests were written.

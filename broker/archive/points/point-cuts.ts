@@ -5,20 +5,17 @@
  * later metadata, it had therefore committed nothing at the point's instant. The offsets of the preceding leader epoch are then valid, and a
  * partition in its first epoch was empty.
  */
-import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { MetadataImage, TopicMetadata } from '../../../controller/metadata/image.ts'
 import { allBrokers } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { PointPartition } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
 import { forEachInTurns, type Turns } from '../../../runtime/turns.ts'
-import { isArchivedTopic } from '../progress.ts'
 import { partitionKey, type PointResponse } from './steps.ts'
 
 export const CUTS_PER_TURN = 10_000
 
 /** The brokers that can lead partitions. Throws if a partition is offline. */
 export function participantsOf(image: MetadataImage): number[] {
-  checkAllNodesSupport(image, 'restore-points')
   const ledCounts = new Map<number, number>()
   for (const { partitions } of archivedTopics(image))
     for (const { leader } of partitions) ledCounts.set(leader, (ledCounts.get(leader) ?? 0) + 1)
@@ -53,7 +50,6 @@ export async function resolveCuts(
     CUTS_PER_TURN,
   )
   const omitted = new Set(released.values().flatMap(({ omittedTopicIds }) => omittedTopicIds))
-  const allowsChanges = allNodesSupport(image, 'point-handover')
   const cuts = new Map<string, PointPartition>()
   const current = archivedTopics(image).flatMap((topic) => topic.partitions.map((state, partition) => ({ topic, partition, state })))
   await forEachInTurns(
@@ -62,7 +58,7 @@ export async function resolveCuts(
     ({ topic: { topicId }, partition, state: { leader, leaderEpoch } }) => {
       const key = partitionKey({ topicId, partition })
       const cut = noted.get(key)
-      const wasHeld = allowsChanges && released.has(leader) && !omitted.has(topicId)
+      const wasHeld = released.has(leader) && !omitted.has(topicId)
       const isNextEpoch = leaderEpoch === (cut?.leaderEpoch ?? -1) + 1
       if (cut?.leaderEpoch !== leaderEpoch && !(wasHeld && isNextEpoch)) throw metadataChanged()
       cuts.set(key, cut ?? { topicId, partition, leaderEpoch, manifest: '', stableOffset: 0, endOffset: 0 })
@@ -80,5 +76,5 @@ export function metadataChanged(): TidemarkError {
 }
 
 function archivedTopics(image: MetadataImage): IteratorObject<TopicMetadata> {
-  return image.topics.values().filter(({ name, config }) => isArchivedTopic(image, name, config))
+  return image.topics.values().filter(({ config }) => config.isArchived)
 }

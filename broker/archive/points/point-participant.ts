@@ -74,7 +74,7 @@ export class PointParticipant {
     return this.#hold?.deferred.add(partition) !== undefined
   }
 
-  async run({ step, number, holdMs, partitions, allowsPartial }: PointRequest): Promise<PointResponse> {
+  async run({ step, number, holdMs, partitions }: PointRequest): Promise<PointResponse> {
     switch (step) {
       case 'prepare':
         this.#readyPartitions()
@@ -90,9 +90,9 @@ export class PointParticipant {
         return { ...EMPTY_RESPONSE, expired, omittedTopicIds, partitions: noted }
       }
       case 'write':
-        return { ...EMPTY_RESPONSE, partitions: await this.#write(this.#current(number), allowsPartial) }
+        return { ...EMPTY_RESPONSE, partitions: await this.#write(this.#current(number)) }
       case 'resume':
-        return { ...EMPTY_RESPONSE, partitions: await this.#write(this.#resume(number, partitions), true) }
+        return { ...EMPTY_RESPONSE, partitions: await this.#write(this.#resume(number, partitions)) }
       default:
         throw new TidemarkError('INVALID_REQUEST', `a restore point has no step ${JSON.stringify(step.slice(0, 40))}`)
     }
@@ -169,7 +169,7 @@ export class PointParticipant {
     return this.#attempt
   }
 
-  async #write(attempt: Attempt, allowsPartial: boolean): Promise<PointPartition[]> {
+  async #write(attempt: Attempt): Promise<PointPartition[]> {
     const { nodeId, runtime } = this.#parts
     const { number, cuts, abort } = attempt
     attempt.timer.cancel()
@@ -180,7 +180,7 @@ export class PointParticipant {
         try {
           written.push(entryOf(archive, cut, await archive.writePoint(number, cut, abort.signal)))
         } catch (error) {
-          if (!allowsPartial || !archive.hasEnded) {
+          if (!archive.hasEnded) {
             // Abort the other writes, which would delay the failure.
             if (this.#attempt === attempt) this.abandon()
             throw error

@@ -10,7 +10,6 @@
  * ```
  * One object with the offsets, the manifests' names and the metadata then completes the point.
  */
-import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { doubledMs } from '../../../protocol/retry.ts'
 import type { ClusterBackup } from '../cluster-backup.ts'
@@ -108,8 +107,8 @@ export class PointTaker {
   }
 
   #reviewResponsibility(): { readonly responsibleMs: number; confirmedMs: number } | undefined {
-    const { view, time } = this.#services.node
-    if (this.#backup.isResponsible && allNodesSupport(view.image, 'restore-points')) {
+    const { time } = this.#services.node
+    if (this.#backup.isResponsible) {
       this.#since ??= { responsibleMs: Math.floor(time.atMost()), confirmedMs: 0 }
       return this.#since
     }

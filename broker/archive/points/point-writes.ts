@@ -1,5 +1,4 @@
 /** Has the leaders write the manifests of a restore point. That can take minutes, so a partition's next leader resumes where one has changed. */
-import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { PointPartition } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
@@ -26,13 +25,12 @@ export async function writeManifests(
   send: SendStep,
   { number, nodeIds, pending }: PointWrites,
 ): Promise<PointPartition[]> {
-  const allowsPartial = allNodesSupport(view.image, 'point-handover')
   const written: PointPartition[] = []
   const accept = (one: PointPartition): void => {
     if (pending.delete(partitionKey(one))) written.push(one)
   }
   const run = async (nodeId: number, fields: Partial<PointRequest>): Promise<void> => {
-    const { partitions } = await send(nodeId, { ...EMPTY_REQUEST, number, allowsPartial, ...fields }, WRITE_TIMEOUT_MS)
+    const { partitions } = await send(nodeId, { ...EMPTY_REQUEST, number, ...fields }, WRITE_TIMEOUT_MS)
     await forEachInTurns(runtime.timers, partitions, accept, CUTS_PER_TURN)
   }
   await Promise.all(nodeIds.map((nodeId) => run(nodeId, { step: 'write' })))

@@ -1,12 +1,10 @@
 /** The restore points on one node: connects its part as a broker, its part as the responsible node, and the requests for a point. */
-import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { untilAborted, withRetries } from '../../../protocol/retry.ts'
 import { linkAbort } from '../../../runtime/abort.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import type { ClusterBackup } from '../cluster-backup.ts'
 import type { PartitionArchive } from '../partition-archive.ts'
-import { isArchivedTopic } from '../progress.ts'
 import type { ArchiveServices } from '../services.ts'
 import { PointParticipant } from './point-participant.ts'
 import { PointTaker } from './point-taker.ts'
@@ -33,11 +31,10 @@ export class RestorePoints {
 
   /** Runs a step for this node or another. */
   async advance(request: PointRequest): Promise<PointResponse> {
-    const { stores, node } = this.#services
+    const { stores } = this.#services
     stores.signal.throwIfAborted()
     // Fails if the node has no `archive.url`.
     await stores.at()
-    if (!this.#services.isActive()) throw new TidemarkError('UNAVAILABLE', `node ${node.config.nodeId} is enabling the archive`)
     if (request.step !== 'take') return this.participant.run(request)
     return { ...EMPTY_RESPONSE, timeMs: (await this.taker.take(request.requested)).timeMs }
   }
@@ -57,7 +54,7 @@ export class RestorePoints {
    * if no other broker is available.
    */
   async finish(graceMs: number, isLast: boolean): Promise<void> {
-    const { runtime, view } = this.#services.node
+    const { runtime } = this.#services.node
     if (!this.#services.isActive()) return
     const { signal, abort } = linkAbort()
     const timer = runtime.timers.after(graceMs, abort)
@@ -68,10 +65,9 @@ export class RestorePoints {
     // those that left early would take the quorum with them.
     const retryMs = hasRecords || !isLast ? Math.max(SHUTDOWN_RETRY_MIN_MS, graceMs * SHUTDOWN_RETRY_FRACTION) : 0
     try {
-      if (allNodesSupport(view.image, 'restore-points'))
-        await this.request(false, retryMs, signal).catch((error: unknown) => {
-          runtime.log[hasRecords ? 'warn' : 'info']('archive.no-final-point', { error: describe(error) })
-        })
+      await this.request(false, retryMs, signal).catch((error: unknown) => {
+        runtime.log[hasRecords ? 'warn' : 'info']('archive.no-final-point', { error: describe(error) })
+      })
       await Promise.all(this.#led().map((archive) => archive.uploadUpTo(archive.partition.stableOffset, signal)))
       // Other nodes that are stopping may be waiting for their point.
       await untilAborted(this.taker.idle(), signal).catch(() => {})
@@ -85,7 +81,7 @@ export class RestorePoints {
 
   #omittedTopicIds(): string[] {
     const { partitions, view } = this.#services.node
-    const unarchived = partitions.open().filter(({ topic, config, isRetired }) => isRetired || !isArchivedTopic(view.image, topic, config))
+    const unarchived = partitions.open().filter(({ config, isRetired }) => isRetired || !config.isArchived)
     return [...new Set([...unarchived, ...partitions.failures()].flatMap(({ topic }) => view.image.topics.get(topic)?.topicId ?? []))]
   }
 

@@ -36,7 +36,8 @@ export interface RemotePoints {
   advancePoint(request: PointRequest): Promise<PointResponse>
 }
 
-export const EMPTY_REQUEST: PointRequest = { step: '', number: 0, holdMs: 0, requested: false, partitions: [], allowsPartial: false }
+/** Only version 0.4.0 reads `allowsPartial`. */
+export const EMPTY_REQUEST: PointRequest = { step: '', number: 0, holdMs: 0, requested: false, partitions: [], allowsPartial: true }
 export const EMPTY_RESPONSE: PointResponse = {
   coverage: undefined,
   lastNumber: 0,

@@ -94,7 +94,6 @@ interface PreparedPartition {
 }
 
 export async function prepareTopic(services: ArchiveServices, restore: TopicRestore): Promise<PreparedTopic> {
-  if (restore.skipsOffsets) await enableFeature(services.node, 'offset-gaps', restore.signal)
   const nowMs = Math.ceil(services.node.time.atMost())
   const numbers = Array.from({ length: restore.source.partitions }, (_, partition) => partition)
   const partitions = await mapConcurrently(numbers, STORE_CONCURRENCY, (partition) =>

@@ -2,7 +2,6 @@
  * The restore of a deleted topic under its own name. It keeps its id and its folder in the store, so webhook ids, offset stores and the
  * state that the coordinators have kept all stay valid.
  */
-import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { isRestorable } from '../../../controller/metadata/removed-topics.ts'
 import type { RestorableTopic } from '../../../protocol/gen/tidemark/v1/metadata.ts'
 import { mapConcurrently } from '../../../runtime/concurrently.ts'
@@ -19,7 +18,7 @@ const MARGIN_MS = 60_000
 /** Returns undefined if the topic needs a new id. */
 export function findRestorable({ node }: ArchiveServices, catalog: Catalog, { topicId }: ArchivedTopic): RestorableTopic | undefined {
   const { image } = node.view
-  const isOwn = catalog.clusterId === image.clusterId && allNodesSupport(image, 'undeletion')
+  const isOwn = catalog.clusterId === image.clusterId
   return isOwn && isRestorable(image, topicId, node.time.atMost() + MARGIN_MS) ? image.restorableTopics.get(topicId) : undefined
 }
 

@@ -1,5 +1,4 @@
 /** Opens a session for an authenticated connection. */
-import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { isRunning } from '../../../controller/metadata/topology-lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -41,7 +40,6 @@ export async function openSession(
 export function checkAvailable(node: Exchanges): void {
   const { image } = node.broker.view
   node.broker.checkServing()
-  checkAllNodesSupport(image, 'exchanges')
   if (!isRunning(image, node.topology.thisNode)) throw new TidemarkError('UNAVAILABLE', 'the node has not joined its cluster')
   if (node.isolation !== undefined) throw node.isolation
 }

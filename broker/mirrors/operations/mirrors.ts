@@ -48,7 +48,6 @@ async function create(
   if (!/^\w[\w.-]{0,99}$/.test(name))
     throw invalidRequest('the name of a mirror must have 1 to 100 letters, digits, dots, hyphens or underscores')
   await checkSettings(settings)
-  checkAllNodesSupport(broker.view.image, 'mirrors')
   const existing = broker.view.image.mirrors.get(name)
   if (existing !== undefined && !isDeepStrictEqual(givenIn(existing.settings), givenIn(settings)))
     throw invalidRequest(`mirror ${name} already exists with different settings`, 'MIRROR_ALREADY_EXISTS')

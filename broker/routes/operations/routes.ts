@@ -1,7 +1,5 @@
 /** Route administration: create, update, pause, resume and delete. `../copier.ts` copies the records. */
 import { isDeepStrictEqual } from 'node:util'
-import { enableFeature } from '../../../controller/requests/enable-feature.ts'
-import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { checkNewRoute, describeHop, type StoredRoute } from '../../../controller/metadata/routes.ts'
 import type { Hop } from '../../../protocol/jobs/route-paths.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -61,15 +59,13 @@ export async function createRoute(context: RequestContext, broker: RouteOperatio
       await checkIdentical(context, broker, existing, request)
       return false
     }
-    checkAllNodesSupport(image, 'routes')
     // The controller repeats this check atomically. Its error would name routes that the caller may not describe.
     checkNewRoute(image, request, (hop) => (isVisible(access, broker, hop) ? describeHop(hop) : 'a route that you may not describe'))
     const logs = await sourceLogsOf(context, broker, source)
     await claimName(broker, name)
     // Like a producer, the route creates its target if `auto_create_topics` allows it.
     await TopicWriter.open(context, broker, target, () => Promise.resolve([]))
-    await enableFeature(broker, 'routes', context.signal)
-    const start = startOf(broker, logs, fromStart || (!fromEnd && tablesOf(broker.view.image, request) !== undefined))
+    const start = startOf(logs, fromStart || (!fromEnd && tablesOf(broker.view.image, request) !== undefined))
     const routeId = broker.runtime.random.bytes(ROUTE_ID_BYTES).toString('hex')
     const after = { name, routeId, source, target, filter, ...start, ...ownerOf(context) }
     await broker.controller.send('alterRoute', { name, before: undefined, after }, context).catch(recheckLoop)
@@ -130,19 +126,10 @@ async function sourceLogsOf(context: RequestContext, broker: RouteOperationDeps,
 }
 
 /** The offsets at which a new route starts. */
-function startOf(
-  broker: RouteOperationDeps,
-  { sourceId, ranges }: SourceLogs,
-  fromStart: boolean,
-): Pick<StoredRoute, 'sourceId' | 'startOffsets' | 'isPartial'> {
+function startOf({ sourceId, ranges }: SourceLogs, fromStart: boolean): Pick<StoredRoute, 'sourceId' | 'startOffsets' | 'isPartial'> {
   const startOffsets = ranges.map((log) => (fromStart ? log.logStartOffset : log.stableOffset))
   const skipsRecords = !fromStart && ranges.some((log) => log.stableOffset > log.logStartOffset)
-  return { sourceId, startOffsets, ...(skipsRecords && partial(broker)) }
-}
-
-/** An older node would drop the field, and its changes to the route would then fail the comparison with the stored one. */
-function partial({ view }: RouteOperationDeps): Pick<StoredRoute, 'isPartial'> {
-  return allNodesSupport(view.image, 'table-routes') ? { isPartial: true } : {}
+  return { sourceId, startOffsets, ...(skipsRecords && { isPartial: true }) }
 }
 
 /** Throws if a queue or a consumer group has the name. Removes what an earlier route with the name has left behind. */
@@ -161,7 +148,7 @@ export async function updateRoute(context: RequestContext, broker: RouteOperatio
     const isNewFilter = filter !== undefined && !isDeepStrictEqual(filter.conditions, before.filter)
     const after = {
       ...before,
-      ...(isNewFilter && { filter: filter.conditions, ...partial(broker) }),
+      ...(isNewFilter && { filter: filter.conditions, isPartial: true }),
       ...(takeOwnership && ownerOf(context)),
     }
     await broker.controller.send('alterRoute', { name, before, after }, context)
@@ -185,7 +172,7 @@ export async function deleteRoute(context: RequestContext, broker: RouteOperatio
     const before = await authorizedRoute(context, broker, name, 'stop')
     // The warning about two routes ends with this one, but its copies stay in the target.
     for (const twin of twinsOf(broker.view.image, before).filter(({ isPartial }) => !isPartial))
-      await broker.controller.send('alterRoute', { name: twin.name, before: twin, after: { ...twin, ...partial(broker) } }, context)
+      await broker.controller.send('alterRoute', { name: twin.name, before: twin, after: { ...twin, isPartial: true } }, context)
     await broker.controller.send('alterRoute', { name, before, after: undefined }, context)
   })
   await awaitApplied(broker, name)

@@ -1,5 +1,4 @@
 /** The complete purge of a queue: discards its waiting and leased jobs, and cancels the delayed records that would become its jobs. */
-import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { sqsGroupOf } from '../../../protocol/jobs/queue-rules.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -25,9 +24,8 @@ export async function purgeCompletely(
   broker: CompletePurgeDeps,
   { topic, group }: QueueName,
 ): Promise<CompletePurge> {
-  const { router, view } = broker
+  const { router } = broker
   const { topicId } = await findQueue(context, broker, { topic, group }, permissionsOf({ topic, group }))
-  checkAllNodesSupport(view.image, 'sqs')
   const { waiting = 0, due = 0 } = (await countDelayedRecords(context, broker, { topic })).topics[0] ?? {}
   const cancelsDelayed = waiting + due > 0 && !(await hasOtherReaders(broker, { topic, group }, topicId))
   if (cancelsDelayed) context.access.check('delete', 'topic', topic)

@@ -2,7 +2,7 @@
  * Counts, lists and cancels delayed records.
  *
  * Every shard of `__scheduled` is queried. A topic's new delayed records all go to one shard, but records that schedules wrote, or that
- * older nodes accepted, may be in any shard. If a shard is unavailable, the request fails instead of returning a partial result.
+ * earlier versions stored, may be in any shard. If a shard is unavailable, the request fails instead of returning a partial result.
  */
 import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
@@ -13,7 +13,6 @@ import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
-import { checkDelayedAdminSupported } from '../delay-feature.ts'
 import { formatBounds, parseBounds } from '../delayed-bounds.ts'
 import { formatId, parseId } from '../delayed-id.ts'
 import { mergePages } from '../delayed-pages.ts'
@@ -163,7 +162,6 @@ async function authorized(
 }
 
 async function shardsOf(broker: DelayedAdminDeps, onlyShard: number | undefined): Promise<number[]> {
-  checkDelayedAdminSupported(broker.view.image)
   const count = await broker.schedules.shardCount()
   if (onlyShard === undefined) return Array.from({ length: count }, (_, shard) => shard)
   if (onlyShard >= count) throw invalidRequest(`${SCHEDULED_TOPIC} has no partition ${onlyShard}`)

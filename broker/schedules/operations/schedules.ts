@@ -1,5 +1,4 @@
 /** Schedule administration: create, change, list and preview. */
-import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { scheduleNameProblem } from '../../../protocol/naming/names.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
@@ -8,7 +7,7 @@ import { checkSchemas, type SchemaCheckDeps } from '../../records/schema-check.t
 import { checkUnambiguous } from '../cron-ambiguity.ts'
 import { nextRun } from '../cron.ts'
 import { recordOf, type ScheduleChange, type ScheduleDefinition, type ScheduleDescription } from '../recurring.ts'
-import { authorizeChange, redacted } from '../schedule-access.ts'
+import { redacted } from '../schedule-access.ts'
 import type { Schedules } from '../schedules.ts'
 import { checkRecord, topicOf } from './delayed-records.ts'
 
@@ -30,16 +29,9 @@ export async function changeSchedule(
   request: ScheduleChange,
 ): Promise<ScheduleDescription | undefined> {
   broker.checkServing()
-  const { access, isForwarded } = context
+  const { access } = context
   const { schedules } = broker
   const change = request.kind === 'create' ? { ...request, definition: await validated(context, broker, request.definition) } : request
-  // Normally the leader of the schedule's shard authorizes the change. During a rolling upgrade, authorize it here too, because an older
-  // leader trusts the node that forwards the request.
-  if (change.kind !== 'create' && !isForwarded && !allNodesSupport(broker.view.image, 'schedule-owners')) {
-    const current = (await schedules.list(false)).find(({ name }) => name === change.name)
-    authorizeChange(access, change, current)
-    if (change.kind === 'adopt') checkAllNodesSupport(broker.view.image, 'schedule-owners')
-  }
   const changed = await schedules.change(change, context)
   return changed && redacted(access, changed)
 }

@@ -1,5 +1,4 @@
 /** Reads and exports the `amqp` section. */
-import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ClusterClient } from '../../cluster-client.ts'
 import { stringifyLossless } from '../../lossless-json.ts'
 import type { AdminCall } from '../admin-call.ts'
@@ -58,11 +57,7 @@ export function destinationOf({ destinationType, vhost, destination }: AmqpTopol
 }
 
 export function currentTopology(client: ClusterClient, call: AdminCall): Promise<AmqpTopology> {
-  return new AmqpAdmin(client).list({ ...call, counts: false }).catch((error: unknown) => {
-    // A cluster with an older node has no topology.
-    if (TidemarkError.from(error).code !== 'UNSUPPORTED') throw error
-    return { exchanges: [], queues: [], bindings: [] }
-  })
+  return new AmqpAdmin(client).list({ ...call, counts: false })
 }
 
 /** Such a name is reserved, so no configuration can declare it. */

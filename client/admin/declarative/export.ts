@@ -106,11 +106,7 @@ class Exporter {
   }
 
   async #mirrors(variables: Set<string>): Promise<(readonly [string, ExportedMirror])[]> {
-    const { mirrors } = await this.#client.call('listMirrors', { name: '' }, this.#call).catch((error: unknown) => {
-      // A cluster with an older node has no mirrors.
-      if (TidemarkError.from(error).code !== 'UNSUPPORTED') throw error
-      return { mirrors: [] }
-    })
+    const { mirrors } = await this.#client.call('listMirrors', { name: '' }, this.#call)
     return mirrors.flatMap(({ name, settings = {}, state }) => {
       const reference = (purpose: string) => newReference(`MIRROR_${name}_${purpose}`, variables)
       if (state !== 'promoted') return [[name, mirrorSpec(settings, state === 'paused', reference)] as const]

@@ -49,12 +49,7 @@ async function stepOf(planner: Planner, desired: DesiredSchedule, current: Sched
     async run() {
       const replace = current !== undefined
       if (replace && pausing.length > 0 && paused === true) await admin.pause(name, call)
-      if (changed.length > 0)
-        await client.call('createSchedule', { schedule, replace }, call).catch((error: unknown) => {
-          // An older node ignores `replace`.
-          if (!replace || TidemarkError.from(error).code !== 'SCHEDULE_ALREADY_EXISTS') throw error
-          throw new TidemarkError('UPGRADE_REQUIRED', 'a node is too old to update a schedule in place', { outcome: 'failed' })
-        })
+      if (changed.length > 0) await client.call('createSchedule', { schedule, replace }, call)
       if (pausing.length > 0 && !(replace && paused === true)) await admin[paused === true ? 'pause' : 'resume'](name, call)
     },
   }
@@ -130,8 +125,6 @@ async function validateTiming(planner: Planner, { field }: DesiredSchedule, { to
     if (timesMs.length === 0) field.get('cron').fail(`the cron expression ${JSON.stringify(cron)} has no future run: check the date`)
   } catch (caught) {
     const error = TidemarkError.from(caught)
-    // An older node requires the topic to exist. It validates the schedule when it is created.
-    if (error.code === 'UNKNOWN_TOPIC') return
     const key = /^(unknown|the) time zone/.test(error.message) ? 'zone' : 'cron'
     planner.rejected(error.code === 'INVALID_SCHEDULE' ? field.get(key) : field, error)
   }

@@ -164,7 +164,6 @@ async function validate(
     return await planner.client.call('validateSubscription', { subscription: subscriptionOf(desired), secret }, planner.call)
   } catch (caught) {
     const error = TidemarkError.from(caught)
-    if (error.code === 'UNSUPPORTED') return field.fail('the node is too old to validate webhooks: upgrade it first')
     if (mustCompare && isDenial(error.code)) return field.fail(`cannot compare the secret and the headers: ${error.message}`)
     const key = error.code === 'INVALID_REQUEST' ? FIELD_OF_ERROR.find(([pattern]) => pattern.test(error.message))?.[1] : undefined
     return planner.rejected(key === undefined ? field : field.get(key), error)

@@ -31,7 +31,6 @@ it.each<[string, MetadataImage, Released[], number[] | 'UNAVAILABLE']>([
   ['a new partition', CREATED, [NOTHING], [0]],
   ['a partition that was not archived or had failed', CREATED, [OMITTED], 'UNAVAILABLE'],
   ['a new partition whose leader has not held', CREATED, [], 'UNAVAILABLE'],
-  ['a new partition, with an older node', enter(CREATED, 4, { version: '0.3.0+level.7' }), [NOTHING], 'UNAVAILABLE'],
   ['the next leader', MOVED, [noted(5), NOTHING], [5]],
   ['a next leader that has not held', MOVED, [noted(5)], 'UNAVAILABLE'],
   ['a partition that neither leader has noted', MOVED, [NOTHING, NOTHING], 'UNAVAILABLE'],

@@ -5,7 +5,7 @@ import { readBatchSize, readLastOffset } from '../../../protocol/records/batch-h
 import { FetchRequest, type FetchResponse, LogService } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { fromPartial } from '../../support/partial-messages.ts'
 import { streamOf } from '../../support/random.ts'
-import { ARCHIVE_CONFIG, TIERED, untilArchiving } from '../archive-workload.ts'
+import { ARCHIVE_CONFIG, TIERED } from '../archive-workload.ts'
 import { simDial } from '../grpc-client.ts'
 import { play, type Scenario } from './scenario.ts'
 
@@ -22,7 +22,6 @@ function playReplay(batches: number, script: (s: Scenario) => Promise<void>): Pr
   const config = { archive: { ...ARCHIVE_CONFIG.archive, everyMs: 3_600_000, keptMs: 3_600_000 }, retentionCheckMs: 5000 }
   return play({ nodeCount: 1, replicas: 1, config, archiveCacheBytes: CACHE_BYTES }, async (s) => {
     const { cluster } = s
-    await untilArchiving(cluster)
     await cluster.run(s.admin.createTopic(TOPIC, { partitions: PARTITIONS.length, replicas: 1, configs: TIERED }))
     const producer = cluster.openClient().tm.producer()
     const records = PARTITIONS.map((partition) => ({ partition, value: Buffer.alloc(CHUNK_BYTES / batches - 100) }))

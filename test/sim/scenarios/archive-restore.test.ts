@@ -1,11 +1,10 @@
 import { expect, it } from 'vitest'
-import { ARCHIVE_CONFIG, untilArchiving } from '../archive-workload.ts'
+import { ARCHIVE_CONFIG } from '../archive-workload.ts'
 import { play } from './scenario.ts'
 
 it.for([1, 3])('a copy of an existing topic does not wait for the objects of deleted topics, on %i nodes', (nodeCount) => {
   const config = { archive: { ...ARCHIVE_CONFIG.archive, everyMs: 3_600_000, keptMs: 3_600_000 } }
   return play({ nodeCount, replicas: nodeCount, config }, async ({ cluster, admin }) => {
-    await untilArchiving(cluster)
     const producer = cluster.openClient().tm.producer()
     for (const topic of ['existing', 'deleted']) {
       await cluster.run(admin.createTopic(topic, { partitions: 1, replicas: nodeCount }))

@@ -4,7 +4,7 @@ import { nodeKey } from '../../../broker/archive/layout.ts'
 import { PAGE_OBJECTS } from '../../../broker/archive/manifest-writer.ts'
 import { type ArchiveState, EMPTY_ARCHIVE } from '../../../controller/metadata/archives.ts'
 import { ArchiveChecks, checkLatestValues } from '../archive-checks.ts'
-import { ARCHIVE_CONFIG, ArchiveWorkload, COMPACTED, TIERED, untilArchiving } from '../archive-workload.ts'
+import { ARCHIVE_CONFIG, ArchiveWorkload, COMPACTED, TIERED } from '../archive-workload.ts'
 import type { SimNode } from '../node.ts'
 import type { StoreRequest } from '../object-store.ts'
 import { TransactionLedger } from '../transaction-ledger.ts'
@@ -24,7 +24,6 @@ const TWO_BROKERS = { nodeCount: 3, controllerCount: 1, replicas: 2 } as const
 function playArchived(options: ScenarioOptions, script: (s: Scenario, checks: ArchiveChecks) => Promise<void>): Promise<void> {
   return play({ configs: TIERED, ...options, config: { ...ARCHIVE_CONFIG, ...options.config } }, async (s) => {
     const checks = new ArchiveChecks(s.cluster, new TransactionLedger(s.cluster, { [TOPIC]: 1 }, () => {}))
-    await untilArchiving(s.cluster)
     await script(s, checks)
     s.cluster.bucket.heal()
     s.cluster.network.releaseAll()
@@ -436,7 +435,6 @@ describe('a replica that lacks archived records', () => {
 
 it('archives transactions, retention and compaction while the store fails', () =>
   play({ config: ARCHIVE_CONFIG }, async (s) => {
-    await untilArchiving(s.cluster)
     const workload = new ArchiveWorkload(s.cluster)
     await workload.start(1)
     await s.advance(3000)

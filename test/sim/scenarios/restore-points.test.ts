@@ -4,7 +4,7 @@ import { manifestName, numberOfManifest, pointFolder, pointManifestFolder } from
 import { EMPTY_REQUEST, HOLD_MAX_MS } from '../../../broker/archive/points/steps.ts'
 import { compactInternalTopics } from '../../support/internal-compaction.ts'
 import { ArchiveChecks } from '../archive-checks.ts'
-import { ARCHIVE_CONFIG, untilArchiving } from '../archive-workload.ts'
+import { ARCHIVE_CONFIG } from '../archive-workload.ts'
 import type { Point, StoreCopy } from '../point-checks.ts'
 import { checkRestore } from '../restored-cluster.ts'
 import { TransactionLedger } from '../transaction-ledger.ts'
@@ -13,7 +13,6 @@ import { play, type Scenario, TOPIC } from './scenario.ts'
 
 it('a broker acknowledges a replicated write only after its hold has ended', async () => {
   await play({ config: ARCHIVE_CONFIG }, async (s) => {
-    await untilArchiving(s.cluster)
     await s.send(1)
     await s.cluster.run(s.admin.archive.createPoint())
     const participant = s.leader.life?.inside?.broker()?.archive.points.participant
@@ -35,7 +34,6 @@ it('each point is one instant, also on a slow network, during compaction and aft
   using _ = compactInternalTopics()
   await play({ config: { ...TRANSACTION_CONFIG, ...ARCHIVE_CONFIG } }, async (s) => {
     const { cluster } = s
-    await untilArchiving(cluster)
     const workload = new TransactionWorkload(cluster)
     const { points } = new ArchiveChecks(cluster, workload.ledger)
     await workload.start(1)
@@ -63,7 +61,6 @@ it('a point whose upload arrives after it has expired is not the newest, and is 
   play({ config: ARCHIVE_CONFIG }, async (s) => {
     const { bucket, image } = s.cluster
     const checks = new ArchiveChecks(s.cluster, new TransactionLedger(s.cluster, { [TOPIC]: 1 }, () => {}))
-    await untilArchiving(s.cluster)
     await s.send(1)
     await s.cluster.run(s.admin.archive.createPoint())
     let late: string | undefined
@@ -86,7 +83,6 @@ it('the manifest of an attempt that was abandoned while a clock was ahead does n
   play({ config: ARCHIVE_CONFIG }, async (s) => {
     const { bucket } = s.cluster
     const checks = new ArchiveChecks(s.cluster, new TransactionLedger(s.cluster, { [TOPIC]: 1 }, () => {}))
-    await untilArchiving(s.cluster)
     const { leader, leaderEpoch } = s.state
     await s.lead((leader % 3) + 1)
     await s.send(1)
@@ -109,7 +105,6 @@ it('the manifest of an attempt that was abandoned while a clock was ahead does n
 function withOnePoint(configs: Record<string, string>, script: (s: Scenario, take: () => Promise<Point>) => Promise<void>): Promise<void> {
   return play({ configs, config: { ...ARCHIVE_CONFIG, archive: { ...ARCHIVE_CONFIG.archive, everyMs: 3_600_000 } } }, async (s) => {
     const { points } = new ArchiveChecks(s.cluster, new TransactionLedger(s.cluster, { [TOPIC]: 1 }, () => {}))
-    await untilArchiving(s.cluster)
     await s.place(2, 3, 1)
     await s.cluster.run(s.admin.archive.createPoint())
     await s.send(3)

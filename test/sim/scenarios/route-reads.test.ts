@@ -1,7 +1,7 @@
 /** How routes read a source that compaction or the archive has changed. */
 import { describe, expect, it } from 'vitest'
 import { topic } from '../../../client/index.ts'
-import { ARCHIVE_CONFIG, TIERED, untilArchiving } from '../archive-workload.ts'
+import { ARCHIVE_CONFIG, TIERED } from '../archive-workload.ts'
 import { SIM_CONFIG } from '../cluster.ts'
 import '../transaction-modules.ts'
 import { play, type Scenario, type ScenarioOptions, TOPIC } from './scenario.ts'
@@ -126,7 +126,6 @@ it('routes that wait for a stalled object store do not delay an unrelated queue'
   play({ nodeCount: 1, replicas: 1, config: { ...CONFIG, ...ARCHIVE_CONFIG }, configs: TIERED }, async (s) => {
     const { cluster, admin } = s
     s.acceptDeletion()
-    await untilArchiving(cluster)
     const { tm } = cluster.openClient()
     for (const name of ['copies', 'jobs']) await cluster.run(admin.createTopic(name, { partitions: 1 }))
     await s.send(10)

@@ -1,6 +1,6 @@
 /** A node must close its logs before `shutdown_timeout` ends the process, even if every step of the shutdown waits in vain. */
 import { expect, it } from 'vitest'
-import { ARCHIVE_CONFIG, untilArchiving } from '../archive-workload.ts'
+import { ARCHIVE_CONFIG } from '../archive-workload.ts'
 import '../transaction-modules.ts'
 import { TRANSACTION_CONFIG } from '../transaction-workload.ts'
 import { play, TOPIC } from './scenario.ts'
@@ -8,7 +8,6 @@ import { play, TOPIC } from './scenario.ts'
 function stopsInTime(shutdownTimeoutMs: number, fsyncMs: number, stallMs = 0): Promise<void> {
   return play({ config: { ...TRANSACTION_CONFIG, ...ARCHIVE_CONFIG, shutdownTimeoutMs } }, async (s) => {
     const { cluster, admin } = s
-    await untilArchiving(cluster)
     await cluster.run(admin.createTopic('copies'))
     await cluster.run(admin.routes.create('copy', { from: TOPIC, to: 'copies' }))
     await s.advance(2000)
