@@ -17,7 +17,7 @@ describe('features own their metrics and warnings', () => {
     ['monitoring/route-warnings.ts', "import type { HealthReason } from '../telemetry/warnings.ts'", /imports broker\/telemetry/],
     ['transport/http/http-server.ts', "warnings.push({ code: 'ROUTE_BLOCKED', message })", /defines a warning/],
     ['monitoring/operations/health.ts', "import type { Queues } from '../../queues/queues.ts'", /imports the feature file/],
-    ['monitoring/node-metrics.ts', 'const read = ({ lazyRoutes }) => 1', /reads the state of a feature/],
+    ['monitoring/node-metrics.ts', 'const read = ({ routes }) => 1', /reads the state of a feature/],
     ['monitoring/node-metrics.ts', 'const read = (broker) => broker.queues.count', /reads the state of a feature/],
   ])('rejects in %s: %s', (path, text, objection) => expect(check(path, text)).toMatch(objection))
 
@@ -31,7 +31,7 @@ describe('features own their metrics and warnings', () => {
     const unlisted = (table: string) =>
       checkMonitoringIsListed([parseSource('broker/monitoring/features.ts', table), parseSource('broker/routes/monitoring.ts', '')])
     expect(unlisted("import type { Deps } from '../routes/monitoring.ts'")).toMatchObject([{ path: 'broker/routes/monitoring.ts' }])
-    expect(unlisted("const load = () => import('../routes/monitoring.ts')")).toEqual([])
+    expect(unlisted("import * as routes from '../routes/monitoring.ts'")).toEqual([])
   })
 })
 
@@ -50,14 +50,13 @@ describe('transports only translate', () => {
     ['const { partitions } = call.broker', /accesses the state/],
     ['function run({ broker: { queues } }: Call) {}', /accesses the state/],
     ['function find({ logins }: Guard) {}', /accesses the state/],
-    ['broker.lazyArchive.present?.stores', /accesses the state/],
+    ['broker.archive.stores', /accesses the state/],
   ])('rejects %s', (text, objection) => expect(check(text)).toMatch(objection))
 
   it.each([
     "import { countJobs } from '../../queues/operations/managed-queues.ts'",
     "import { type QueueId, NO_TOTALS } from '../../queues/state/queue-state.ts'",
     "import { reply } from '../http/exchange.ts'",
-    'await broker.lazyQueues.load()',
     'request.partitions.map(decode)',
   ])('accepts %s', (text) => expect(check(text)).toBe(''))
 })

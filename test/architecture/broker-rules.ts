@@ -5,6 +5,9 @@ import { type Finding, isNode, type Source, type SyntaxNode } from './source.ts'
 const FEATURE_TABLE = 'broker/monitoring/features.ts'
 const FEATURE_MONITORING = /^broker\/(?!transport\/|node\/).+\/monitoring\.ts$/
 
+/** The fields of `Broker` that hold the state of a feature. */
+const FEATURES = 'archive|backlogs|exchanges|groups|mirrors|queues|registry|routes|schedules|shares|transactions|webhooks'
+
 /** The files that report on the node as a whole. */
 const NODE_MONITORING = /^broker\/monitoring\/(node-metrics|protocol-metrics|background-tasks|operations\/(metrics|(\w+-)?health))\.ts$/
 
@@ -38,19 +41,17 @@ export function checkMonitoringIsListed(sources: readonly Source[]): Finding[] {
 
 /** The functions and classes outside `operations/` that a transport may import, by reason. Types and constants are always allowed. */
 export const TRANSPORT_IMPORTS: Readonly<Record<string, string>> = {
-  'convert or classify values': `abortedForKafka frameIn fromParticipantSets fromScheduleMessage headersWhenMoved isFinal partitionKey
-    partitionOf selectionOf toParticipantSets toScheduleMessage topicIdOf webhookAction writeAssignment writeSubscription`,
+  'convert or classify values': `abortedForKafka frameIn headersWhenMoved isFinal partitionKey partitionOf selectionOf toParticipantSets
+    topicIdOf writeAssignment writeSubscription`,
   'are errors': 'invalidRecordError RegistryError sourceError StaleConnectionError',
   'hold the state of one request or connection': `DecodingFilter FetchSession FilteredReader FirstBatches freeRead LeaderSessions
     TopicPatterns TopicReader TopicWriter`,
-  'only read': 'featureWarnings groupConfigOf hasPolicies logRangeOf lookUpPositions',
-  'handle a call from another node': 'changeShared clearAtCoordinator commitAtCoordinator DeadLetterPages moveMessages writeMarkers',
+  'only read': 'featureWarnings groupConfigOf logRangeOf lookUpPositions',
+  'run a row of the method tables': 'runMethod',
 }
 
 /** The transport files that may access the state of a feature, each with the reason. */
 export const STATE_USERS: Readonly<Record<string, string>> = {
-  'broker/transport/grpc/services/queue-coordinator-service.ts': 'passes the calls of other nodes to the coordinator',
-  'broker/transport/grpc/services/transaction-services.ts': 'passes the calls of other nodes to the coordinator',
   'broker/transport/grpc/services/work-calls.ts': 'ends the leases of a worker that has disconnected',
   'broker/transport/kafka/connection-login.ts': 'reports failed SASL exchanges',
   'broker/transport/kafka/sasl.ts': 'passes the steps of a SASL exchange on',
@@ -84,13 +85,12 @@ export function checkTransport(source: Source): Finding[] {
 }
 
 export function accessesState(node: SyntaxNode): boolean {
-  const state =
-    /^(broker\.(controller|partitions|groups|queues|shares|transactions)|guard\.logins|\w+\.coordinator|lazy\w+\.(present|loaded))$/
+  const state = new RegExp(`^(broker\\.(controller|partitions|${FEATURES})|guard\\.logins|\\w+\\.coordinator)$`)
   return accessesOf(node).some((access) => state.test(access))
 }
 
 function isFeatureAccess(access: string): boolean {
-  return /\.(lazy[A-Z]\w*|groups|queues|shares|transactions)$/.test(access)
+  return new RegExp(`\\.(${FEATURES})$`).test(access)
 }
 
 function isOtherProtocol(path: string, to: string): boolean {

@@ -24,12 +24,12 @@ it('finds references to missing pages and headings', () => {
 
 it('limits the handwritten words of a page', () => {
   const pages = {
-    'docs/full.md': `# ${words(1500)} |---| <!-- a-b --> generated <!-- /a-b -->`,
-    'docs/long.md': `${words(1500)}\n\`\`\`\ncode\n\`\`\``,
+    'docs/full.md': `# ${words(2000)} |---| <!-- a-b --> generated <!-- /a-b -->`,
+    'docs/long.md': `${words(2000)}\n\`\`\`\ncode\n\`\`\``,
     'docs/generated.md': GENERATED + words(2000),
     'docs/internals/long.md': words(2000),
   }
-  expect(check(checkWordCounts, pages)).toEqual(['docs/long.md:1: 1501 handwritten words exceed the limit of 1500'])
+  expect(check(checkWordCounts, pages)).toEqual(['docs/long.md:1: 2001 handwritten words exceed the limit of 2000'])
 })
 
 it('limits the handwritten words of the manual', () => {

@@ -24,7 +24,7 @@ function setUp(leader = 2) {
   const hops: Hop[] = []
   const connect = (hop: Hop): RemoteNode => {
     hops.push(hop)
-    return {} as RemoteNode
+    return { call: async (...call: unknown[]) => call } as unknown as RemoteNode
   }
   const router = new Router({
     nodeId: 1,
@@ -172,4 +172,14 @@ it.each([1, 2])('removes the leader hint from an error of node %s', async (leade
     Promise.reject(new TidemarkError('NOT_LEADER', undefined, { leader: { nodeId: 3, leaderEpoch: 9, host: 'n3', port: 9092 } }))
   const call = setUp(leader).router.toLeader(THIS_NODE, TARGET, { kind: 'idempotent', timeoutMs: 1000, local: fail, remote: fail })
   await expect(call).rejects.toMatchObject({ code: 'NOT_LEADER', leader: undefined })
+})
+
+it('calls a method from its row: here without the signal of a change, and elsewhere by its name', async () => {
+  const caller = { ...THIS_NODE, clientId: 'shop', signal: new AbortController().signal }
+  const { router } = setUp(1)
+  const call = (kind: 'read' | 'write') => router.callLeader(caller, TARGET, 'Backlogs/DescribeBacklog', { topic: 'orders' }, { kind })
+  expect(await call('read')).toEqual({ name: 'Backlogs/DescribeBacklog', caller })
+  expect(await call('write')).toEqual({ name: 'Backlogs/DescribeBacklog', caller: { ...caller, signal: undefined } })
+  const forwarded = await setUp(2).router.callLeader(caller, TARGET, 'Backlogs/DescribeBacklog', { topic: 'orders' })
+  expect(forwarded).toEqual(['Backlogs/DescribeBacklog', { topic: 'orders' }])
 })
