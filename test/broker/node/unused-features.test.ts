@@ -34,7 +34,7 @@ it('starts the periodic work of a feature only when the cluster uses it', async 
   // A mirror or a restore can leave an open transaction in a cluster that has no coordinator, so this scan always runs.
   expect([...owners]).toEqual(['broker/transactions/hanging-transactions'])
 
-  const consumer = tm.consumer('orders', { group: 'billing' })
+  const consumer = tm.consumer('orders', { group: 'billing', start: 'earliest' })
   for await (const _ of consumer) break
   expect(owners).toContain('broker/coordinator/once-used')
 })
