@@ -1,9 +1,9 @@
 /** The checks that a leader applies to a transactional batch before the log applies its own. */
-import { levelOf } from '../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { hasClientProducerId, readProducerEpoch, readProducerId } from '../../protocol/records/batch-header.ts'
 import { isLaterTransaction } from '../../protocol/records/control-batch.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { TRANSACTION_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import type { Partition } from '../partitions/partition.ts'
 
 interface TransactionalEntry {
@@ -19,14 +19,14 @@ export function checkTransactionalBatch(
   { log, name }: Pick<Partition, 'log' | 'name'>,
   { batch, transactionNumber }: TransactionalEntry,
   { acks, needsRegistration = false }: { readonly acks: string; readonly needsRegistration?: boolean },
-  { featureLevel }: Pick<MetadataImage, 'featureLevel'>,
+  { topics }: { readonly topics: Pick<MetadataImage['topics'], 'has'> },
 ): void {
   // The log rejects such a batch as invalid.
   if (!hasClientProducerId(batch)) return
   const failed = { outcome: 'failed' } as const
   if (acks !== 'all') throw new TidemarkError('INVALID_ACKS', 'a transactional batch needs acks=all', failed)
-  // An older node would serve aborted records if it became the leader. The error is retriable, because this node's metadata may lag.
-  if (featureLevel < levelOf('transactions'))
+  // Without a coordinator, nobody has allocated this producer. The error is retriable, because this node's metadata may lag.
+  if (!topics.has(TRANSACTION_STATE_TOPIC))
     throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', 'no transactional producer has been initialized in this cluster', failed)
   if (!needsRegistration) return
   const [producerId, epoch] = [readProducerId(batch), readProducerEpoch(batch)]

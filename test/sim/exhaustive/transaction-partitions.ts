@@ -4,12 +4,12 @@
  */
 import { checkTransactionalBatch } from '../../../broker/records/transactional-batches.ts'
 import { hangingAbort, type Marker, markerToAppend, type ProducerEpoch, type Resolution } from '../../../broker/transactions/markers.ts'
-import { levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { producerOf } from '../../../log/append-checks.ts'
 import { withoutAborted } from '../../../log/transactions/committed-reads.ts'
 import type { PartitionLog } from '../../../log/partition-log.ts'
 import { type ProducerBatch, ProducerState } from '../../../log/producer-state.ts'
 import type { OpenTransaction } from '../../../log/transactions/transaction-state.ts'
+import { TRANSACTION_STATE_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import { patchBatch, readRecordCount } from '../../../protocol/records/batch-header.ts'
 import { buildMarker, type StoredMarker } from '../../../protocol/records/control-batch.ts'
@@ -57,7 +57,7 @@ export class ModelPartitions {
     const { entries, producers } = this.#logs.get(log)
     const bytes = bytesOf(batch, entries.length)
     const partition = { name: 'model', log: { transactions: producers.transactions } as PartitionLog }
-    const image = { featureLevel: levelOf('transactions') }
+    const image = { topics: new Set([TRANSACTION_STATE_TOPIC]) }
     try {
       checkTransactionalBatch(partition, { batch: bytes, transactionNumber }, { acks: 'all', needsRegistration }, image)
       producers.transactions?.check(bytes)
