@@ -1,7 +1,9 @@
 /** The entry point of the library: `connect` and the `Tidemark` client that it returns. */
 import { isRegExp } from 'node:util/types'
 import { TidemarkError } from '../protocol/errors.ts'
+import type { DescribeClusterResponse } from '../protocol/gen/tidemark/v1/cluster.ts'
 import { type Duration, parseDuration } from '../protocol/text/units.ts'
+import { FEATURE_LEVEL_MIN, OLDEST_RELEASE } from '../protocol/version.ts'
 import { emitWarning, environmentVariable, nodeClock, nodeRandom, nodeTimers } from '../runtime/node.ts'
 import { parseBootstrap } from './addresses.ts'
 import { Admin } from './admin/admin.ts'
@@ -224,7 +226,7 @@ export class Tidemark implements AsyncDisposable {
  * `host:port` (the default port is 9092), `tidemark://host`, or a local port.
  *
  * Rejects with `UNAVAILABLE` if no node responds within `connectTimeout` (10 s). Rejects immediately if the credentials are invalid
- * (`UNAUTHENTICATED`), or if no node's certificate can be verified.
+ * (`UNAUTHENTICATED`), if no node's certificate can be verified, or if a node is too old for this library (`UPGRADE_REQUIRED`).
  */
 export async function connect(bootstrap: string | number | readonly string[], options: ConnectOptions = {}): Promise<Tidemark> {
   checkKnown(options, KNOWN_OPTIONS, 'a connection')
@@ -259,7 +261,8 @@ export async function connect(bootstrap: string | number | readonly string[], op
   try {
     // Split the timeout so that every address is tried, even if the first ones hang.
     const attemptTimeoutMs = Math.max(1, Math.floor(timeoutMs / (addresses.length + 1)))
-    await client.describeCluster({ timeoutMs, attemptTimeoutMs, backoffMaxMs: CONNECT_BACKOFF_MAX_MS, signal: options.signal })
+    const control = { timeoutMs, attemptTimeoutMs, backoffMaxMs: CONNECT_BACKOFF_MAX_MS, signal: options.signal }
+    checkNodeVersions(await client.describeCluster(control))
   } catch (caught) {
     client.close()
     const error = TidemarkError.from(caught)
@@ -269,4 +272,15 @@ export async function connect(bootstrap: string | number | readonly string[], op
     throw new TidemarkError('UNAVAILABLE', `cannot connect to ${addresses.join(', ')}: ${reason}`, { cause: error })
   }
   return new Tidemark(client)
+}
+
+/** Older nodes ignore the request fields that they do not know, so calls would have wrong results. Nodes of 0.1.0 report no level. */
+function checkNodeVersions({ featureLevel = 1, nodes }: DescribeClusterResponse): void {
+  if (featureLevel >= FEATURE_LEVEL_MIN) return
+  const older = nodes.find((node) => node.alive && (node.featureLevel ?? 1) < FEATURE_LEVEL_MIN)
+  if (older === undefined) return
+  throw new TidemarkError(
+    'UPGRADE_REQUIRED',
+    `node ${older.nodeId} runs version ${older.version}, but this client needs ${OLDEST_RELEASE} or later; upgrade the nodes first`,
+  )
 }

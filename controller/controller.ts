@@ -17,7 +17,6 @@ import { allocateSchemaId } from './metadata/schema-ids.ts'
 import { RequestBatcher, type RequestBatcherParts } from './requests/request-batcher.ts'
 import { Balancer } from './balancer.ts'
 import { Demotions } from './liveness/demotions.ts'
-import { FirstReleaseNodes } from './first-release-nodes.ts'
 import { FollowerTimes } from './quorum/follower-times.ts'
 import { HeartbeatDecisions } from './requests/heartbeat-decisions.ts'
 import { LogReports } from './liveness/log-reports.ts'
@@ -29,7 +28,7 @@ import { alterConfigs } from './metadata/configs.ts'
 import type { Decision } from './metadata/decision.ts'
 import { distrustReplicas } from './metadata/distrust-replicas.ts'
 import { electLeaders } from './metadata/elections.ts'
-import { raiseFeatureLevel } from './metadata/feature-levels.ts'
+import { olderNodesError, raiseFeatureLevel } from './metadata/feature-levels.ts'
 import type { MetadataImage, NodeMetadata } from './metadata/image.ts'
 import { electByComparison, type ReportedLogsOf, removeDamaged } from './metadata/log-comparison.ts'
 import { isAvailable } from './metadata/lookup.ts'
@@ -96,7 +95,6 @@ export class Controller implements requests.ControllerCalls {
   readonly #clocks: NodeClocks
   readonly #logReports: LogReports
   readonly #observerTimes: FollowerTimes
-  readonly #firstReleaseNodes = new FirstReleaseNodes()
   readonly #balancer: Balancer
   readonly #balanceTimer: Timer
   /** For each node in controlled shutdown, the metadata version at which the shutdown began. */
@@ -254,7 +252,6 @@ export class Controller implements requests.ControllerCalls {
       this.#sessions.renew(nodeId, nodeEpoch, metadataVersion)
       this.#observerTimes.recordContact(nodeId, metadataVersion, this.image.version)
       this.#clocks.recordClock(nodeId, request.clockMs)
-      this.#firstReleaseNodes.observe(request)
       this.#balancer.recordSpace(nodeId, request.space)
       this.#conditions.recordHeartbeat(this.image, known, request)
       const effective = this.#conditions.isCutOff(known) ? { ...request, wantFence: true } : request
@@ -427,11 +424,12 @@ export class Controller implements requests.ControllerCalls {
     }
   }
 
+  /** A node that waits for older nodes to stop can be elected. It then refuses changes, because those nodes may be unable to read them. */
   #decideForClient<Response>(decide: (image: MetadataImage) => Decision<Response>, signal?: AbortSignal): Promise<Response> {
     const decideReadable = (image: MetadataImage): Decision<Response> => {
-      const decision = decide(image)
-      this.#firstReleaseNodes.checkReadable(image, decision.records)
-      return decision
+      const error = olderNodesError(image, this.leadership.leaderId)
+      if (error !== undefined) throw error
+      return decide(image)
     }
     return this.#decideInBatch('clients', decideReadable, signal)
   }

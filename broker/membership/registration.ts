@@ -8,8 +8,11 @@
  */
 import type { ActiveController } from '../../controller/requests/active-controller.ts'
 import type { MetadataView } from '../../controller/feed/metadata-view.ts'
+import { olderNodesError } from '../../controller/metadata/feature-levels.ts'
+import { machineOf } from '../../controller/metadata/machines.ts'
 import type { HeartbeatResponse, LogReport, RegisterNodeRequest, ReplicaState, SpaceReport } from '../../controller/requests/requests.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { FEATURE_LEVEL_MIN } from '../../protocol/version.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { ClusterTime } from './cluster-time.ts'
 import { MetadataLease } from './metadata-lease.ts'
@@ -129,6 +132,7 @@ export class Registration {
     while (!this.#isClosed) {
       try {
         const { view, controller, node } = this.#parts
+        if (view.image.featureLevel < FEATURE_LEVEL_MIN) await this.#raiseFeatureLevel()
         const { nodeEpoch } = await controller.send('registerNode', { ...node, clusterId: view.image.clusterId })
         if (nodeEpoch <= 0) throw new TidemarkError('UNAVAILABLE', 'the controller returned no node epoch')
         this.#nodeEpoch = nodeEpoch
@@ -196,6 +200,17 @@ export class Registration {
     await this.#heartbeatInFlight
   }
 
+  /** Raises the cluster to the lowest level that this version serves. It precedes the registration, so that a refusal changes nothing. */
+  async #raiseFeatureLevel(): Promise<void> {
+    const { view, controller, node } = this.#parts
+    try {
+      await controller.send('raiseFeatureLevel', { level: FEATURE_LEVEL_MIN })
+    } catch (error) {
+      // An older controller would advise a rolling upgrade, or does not know the request.
+      throw olderNodesError(view.image, machineOf(node)) ?? error
+    }
+  }
+
   /** Waits until this node's metadata reaches `version`. Rejects after `APPLY_TIMEOUT_MS`. */
   async #whenApplied(version: number): Promise<void> {
     const { runtime, view } = this.#parts
@@ -208,8 +223,8 @@ export class Registration {
   }
 
   async #waitToRetry(error: TidemarkError): Promise<void> {
-    // Retry the registration only after a transient error. All other errors need operator action.
-    if (!isTransient(error)) throw error
+    // Retry after a transient error, and until older nodes have stopped. All other errors need a restart of this node.
+    if (!isTransient(error) && error.code !== 'UPGRADE_REQUIRED') throw error
     this.#retryCause = error
     // `DUPLICATE_NODE` means that two processes use this node id, and the operator must stop one. Log a warning the first time.
     const isWarning = error.code === 'DUPLICATE_NODE' && !this.#isDuplicateLogged

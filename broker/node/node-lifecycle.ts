@@ -12,7 +12,6 @@
  */
 import { ActiveController } from '../../controller/requests/active-controller.ts'
 import { CrashDetector } from '../../controller/liveness/crash-detector.ts'
-import { enableFeature } from '../../controller/requests/enable-feature.ts'
 import { versionWithLevel } from '../../controller/metadata/feature-levels.ts'
 import { MetadataObserver } from '../../controller/feed/metadata-observer.ts'
 import { MetadataView } from '../../controller/feed/metadata-view.ts'
@@ -305,8 +304,7 @@ export class NodeLifecycle {
         void this.#joinQuorum({ nodeId, directoryId: this.#identity.directoryId, ...address })
       }
       await this.#orFailure(this.#whenClusterIdKnown())
-      if (machine.firstNodeId !== undefined) await this.#orFailure(this.#enableMachines())
-      else assertReachable([...this.view.image.nodes.values()].filter((other) => other.nodeId !== nodeId))
+      if (machine.firstNodeId === undefined) assertReachable([...this.view.image.nodes.values()].filter((other) => other.nodeId !== nodeId))
       await this.#orFailure(this.#whenControllerKnown())
       await this.#orFailure(registration.register({ isFollowing: true }))
     } finally {
@@ -431,18 +429,6 @@ export class NodeLifecycle {
           this.#logJoinDelay(known)
         }
         await sleep(known.retryAfterMs ?? JOIN_RETRY_MS, timers)
-      }
-    }
-  }
-
-  /** Waits until every node is upgraded, and raises the feature level. Older nodes would count this additional node as a machine. */
-  async #enableMachines(): Promise<void> {
-    for (let attempt = 1; !this.#stopSignal.aborted; attempt++) {
-      try {
-        return await enableFeature(this, 'machines', this.#stopSignal)
-      } catch (error) {
-        if (attempt % CONTACTS_PER_REPORT === 0) this.#logJoinDelay(TidemarkError.from(error))
-        await sleep(CONTACT_RETRY_MS, this.#runtime.timers)
       }
     }
   }

@@ -4,13 +4,16 @@
  * A feature that older nodes can ignore checks `allNodesSupport`. A feature that stores data they cannot read calls `enableFeature` first,
  * which raises the cluster's level and permanently excludes them.
  *
- * A node declares its level as build metadata in the version that it registers with (`0.1.0+level.2`). A separate field would not survive a
- * rolling upgrade: older controllers drop unknown fields when they encode a registration or a snapshot, but they keep the version.
+ * Features up to `FEATURE_LEVEL_MIN` need no check, because a node raises the cluster to that level before it registers.
+ *
+ * A node declares its level as build metadata in the version that it registers with (`0.4.0+level.8`).
  */
 import { formatAddress } from '../../protocol/naming/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { FEATURE_LEVEL_MIN, OLDEST_RELEASE } from '../../protocol/version.ts'
 import type { Decision } from './decision.ts'
 import type { MetadataImage, NodeMetadata } from './image.ts'
+import { machineOf } from './machines.ts'
 
 interface FeatureRow {
   /**
@@ -79,9 +82,6 @@ const FEATURES = {
 
 export type Feature = keyof typeof FEATURES
 
-/** The level of a new cluster, and of a node that declares none. */
-export const BASE_FEATURE_LEVEL = 1
-
 /** The highest level that this version supports. */
 export const FEATURE_LEVEL: number = Math.max(...Object.values(FEATURES).map(({ level }) => level))
 
@@ -97,9 +97,9 @@ export function versionWithLevel(release: string): string {
   return `${release}+level.${FEATURE_LEVEL}`
 }
 
-/** The highest level that the node supports. */
+/** The highest level that the node supports. Nodes of 0.1.0 declare none. */
 export function featureLevelOf({ version }: Pick<NodeMetadata, 'version'>): number {
-  return Number(STATED_LEVEL.exec(version)?.[1] ?? BASE_FEATURE_LEVEL)
+  return Number(STATED_LEVEL.exec(version)?.[1] ?? 1)
 }
 
 /** The node's version without its level. */
@@ -122,10 +122,26 @@ export function checkAllNodesSupport(image: Pick<MetadataImage, 'nodes'>, featur
   if (outdated.length > 0) throw upgradeRequired(`${title} (feature level ${level})`, outdated)
 }
 
-/** Raises the cluster's level to at least `level`. Throws `UPGRADE_REQUIRED` if a registered node or this controller does not support it. */
+/**
+ * The `UPGRADE_REQUIRED` error if nodes that are too old for this version may be running. Fenced nodes do not count. Neither do the nodes of
+ * `machine`, which runs this version, so their registrations are from before its upgrade.
+ */
+export function olderNodesError(image: MetadataImage, machine: number): TidemarkError | undefined {
+  if (image.featureLevel >= FEATURE_LEVEL_MIN) return undefined
+  const running = nodesBelow(image, FEATURE_LEVEL_MIN).filter((node) => !node.fenced && machineOf(node) !== machine)
+  if (running.length === 0) return undefined
+  const advice = `stop every such node, or first upgrade the whole cluster to ${OLDEST_RELEASE}`
+  const message = `this version cannot run beside a version before ${OLDEST_RELEASE}, which is on ${namesOf(running)}; ${advice}`
+  return new TidemarkError('UPGRADE_REQUIRED', message, { outcome: 'failed' })
+}
+
+/**
+ * Raises the cluster's level to at least `level`. Throws `UPGRADE_REQUIRED` if a registered node or this controller does not support it. Up
+ * to `FEATURE_LEVEL_MIN`, only running nodes count, and the caller has checked `olderNodesError`.
+ */
 export function raiseFeatureLevel(image: MetadataImage, level: number): Decision<Record<string, never>> {
   if (level <= image.featureLevel) return { records: [], response: {} }
-  const outdated = nodesBelow(image, level)
+  const outdated = level > FEATURE_LEVEL_MIN ? nodesBelow(image, level) : []
   if (outdated.length > 0) throw upgradeRequired(`feature level ${level}`, outdated)
   // A controller that was downgraded can become active before it has registered again.
   if (level > FEATURE_LEVEL)
@@ -164,11 +180,14 @@ function nodesBelow({ nodes }: Pick<MetadataImage, 'nodes'>, level: number): Nod
 }
 
 /** Creates the `UPGRADE_REQUIRED` error for a feature, listing the nodes that do not support it. */
-export function upgradeRequired(title: string, outdated: readonly NodeMetadata[]): TidemarkError {
-  const names = outdated
+function upgradeRequired(title: string, outdated: readonly NodeMetadata[]): TidemarkError {
+  const message = `cannot use ${title} until every node is upgraded; upgrade or remove ${namesOf(outdated)}`
+  return new TidemarkError('UPGRADE_REQUIRED', message, { outcome: 'failed' })
+}
+
+function namesOf(nodes: readonly NodeMetadata[]): string {
+  return nodes
     .toSorted((a, b) => a.nodeId - b.nodeId)
     .map(({ nodeId, host, port }) => `node ${nodeId} (${formatAddress(host, port)})`)
-  return new TidemarkError('UPGRADE_REQUIRED', `cannot use ${title} until every node is upgraded; upgrade or remove ${names.join(', ')}`, {
-    outcome: 'failed',
-  })
+    .join(', ')
 }

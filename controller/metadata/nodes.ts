@@ -1,10 +1,11 @@
 /** Cluster id assignment, node registration, heartbeats and producer id allocation. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isUuid } from '../../protocol/naming/ids.ts'
+import { FEATURE_LEVEL_MIN } from '../../protocol/version.ts'
 import { CORES_MAX, nodeCountFor } from './machines.ts'
 import type { HeartbeatRequest, NodeIncarnation, ProducerIdBlock, RegisterNodeRequest, RegisterNodeResponse } from '../requests/requests.ts'
 import type { Decision } from './decision.ts'
-import { BASE_FEATURE_LEVEL, checkNodeLevel } from './feature-levels.ts'
+import { checkNodeLevel } from './feature-levels.ts'
 import type { MetadataImage, NodeMetadata } from './image.ts'
 import { checkMachineIds, removeSurplusNodes } from './machine-registration.ts'
 import { heartbeatRecords, endPreviousIncarnation } from './node-states.ts'
@@ -25,7 +26,7 @@ export function assignClusterId(image: MetadataImage, clusterId: string): Decisi
   if (image.clusterId !== '') return { records: [], response: undefined }
   if (image.version > 0)
     throw new TidemarkError('CORRUPT_LOG', `the metadata has ${image.version} batches, but none of them contains the cluster id`)
-  return { records: [{ record: { $case: 'cluster', value: { clusterId, featureLevel: BASE_FEATURE_LEVEL } } }], response: undefined }
+  return { records: [{ record: { $case: 'cluster', value: { clusterId, featureLevel: FEATURE_LEVEL_MIN } } }], response: undefined }
 }
 
 /**
@@ -99,6 +100,8 @@ export function isOutdatedDirectory(known: NodeMetadata, { directoryId, starts, 
 export function heartbeat(image: MetadataImage, request: HeartbeatRequest): Decision<void> {
   checkCluster(image, request.clusterId)
   const node = requireCurrentIncarnation(image, request.nodeId, request.nodeEpoch)
+  // An older node may have been fenced when the level was raised.
+  checkNodeLevel(image, node)
   return { records: heartbeatRecords(image, node, request), response: undefined }
 }
 

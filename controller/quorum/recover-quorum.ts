@@ -9,7 +9,6 @@ import { QuorumSnapshot } from '../../protocol/gen/tidemark/v1/quorum.ts'
 import type { MetadataRecord, MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { nodesOfMachine } from '../metadata/machines.ts'
 import { applyBatch } from '../metadata/apply.ts'
-import { levelOf } from '../metadata/feature-levels.ts'
 import { type MetadataImage, type PartitionMetadata, partitionRecord } from '../metadata/image.ts'
 import { fenceNodes } from '../metadata/node-states.ts'
 import { idAfterLoss } from '../metadata/schema-ids.ts'
@@ -83,7 +82,7 @@ function restoreEligibility(image: MetadataImage, committed: MetadataImage | und
 }
 
 function skipAhead(image: MetadataImage): MetadataSnapshot {
-  const highestSchemaId = image.featureLevel >= levelOf('schemas') ? idAfterLoss(image.highestSchemaId) : 0
+  const highestSchemaId = idAfterLoss(image.highestSchemaId)
   const { version, records } = imageToSnapshot({ ...image, highestSchemaId, nextProducerId: image.nextProducerId + AHEAD * 1000 })
   return { version: version + AHEAD, records: records.map(skipEpochsAhead) }
 }

@@ -80,6 +80,7 @@ const LIVE = {
   rack: '',
   alive: true,
   version: 'fake',
+  featureLevel: 8,
   roles: ['broker'],
   shuttingDown: false,
   draining: false,

@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest'
 import { type ArchiveState, commitArchives, EMPTY_ARCHIVE } from '../../controller/metadata/archives.ts'
 import { alterConfigs } from '../../controller/metadata/configs.ts'
-import { levelOf, versionWithLevel } from '../../controller/metadata/feature-levels.ts'
+import { versionWithLevel } from '../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { REMOVED_MAX } from '../../controller/metadata/removed-topics.ts'
 import { restoreMetadata } from '../../controller/metadata/restore.ts'
@@ -28,9 +28,9 @@ function decide(image: MetadataImage, ...commits: ArchiveCommit[]) {
 
 const FIRST = change({ manifest: 'first', endOffset: 10 }, { replacedManifest: '' })
 
-it('stores a manifest in snapshots, raises the feature level, and accepts a retry', () => {
+it('stores a manifest in snapshots, and accepts a retry', () => {
   const { image, codes } = decide(WITH_TOPIC, FIRST, FIRST)
-  expect([codes, image.featureLevel]).toEqual([[undefined, undefined], levelOf('archive')])
+  expect(codes).toEqual([undefined, undefined])
   expect(stateOf(imageFromSnapshot(imageToSnapshot(image)))).toEqual(FIRST.state)
   expect(decide(image, change(undefined)).image.topics.get('orders')).toEqual(WITH_TOPIC.topics.get('orders'))
 })

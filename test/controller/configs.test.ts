@@ -86,7 +86,6 @@ describe('alterConfigs', () => {
     ['a reset of a fixed setting', {}, ['partitioner'], 'INVALID_CONFIG'],
     ['a value out of range', { 'segment.bytes': '1' }, [], 'INVALID_CONFIG'],
     ['a value longer than any that makes sense', { 'retention.ms': `${'0'.repeat(1000)}1` }, [], 'INVALID_CONFIG'],
-    ['more replicas in sync than there are, while a node is outdated', { 'min.insync.replicas': '3' }, [], 'UPGRADE_REQUIRED'],
     ['setting and resetting the same', { 'retention.ms': '1h' }, ['retention.ms'], 'INVALID_REQUEST'],
   ]
   it.each(refusals)('rejects %s, and leaves that topic unchanged', (_what, set, reset, code) => {
@@ -130,10 +129,10 @@ describe('alterConfigs', () => {
   })
 
   it('reports errors but changes nothing with validateOnly', () => {
-    const resources = [change('a', { 'retention.ms': '5h' }), change('b', { 'min.insync.replicas': '2' })]
+    const resources = [change('a', { 'retention.ms': '5h' }), change('b', { 'segment.bytes': '1' })]
     const { records, response } = alterConfigs(IMAGE, { resources, validateOnly: true, asOfVersion: 0 })
     expect(records).toEqual([])
-    expect(response.resources.map(({ error }) => error?.code)).toEqual([undefined, 'UPGRADE_REQUIRED'])
+    expect(response.resources.map(({ error }) => error?.code)).toEqual([undefined, 'INVALID_CONFIG'])
   })
 
   it('rejects leaders that still use the previous minimum, which could commit records that a newly eligible replica lacks', () => {

@@ -183,14 +183,6 @@ describe('a demotion', () => {
     rig.commit(demote(rig.image, rig.node(1), SLOW))
     expect([1001, 2, 4].map((nodeId) => mayDemote(rig.image, rig.node(nodeId)))).toEqual([true, false, true])
   })
-
-  it('is suspended while a node of an older version is registered', () => {
-    const rig = new Rig()
-    rig.setReachable(1, false)
-    rig.start(3, { version: '0.3.0+level.7' })
-    rig.run(10_000)
-    expect(rig.degraded).toEqual([])
-  })
 })
 
 describe('a slow disk', () => {

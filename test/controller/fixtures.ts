@@ -4,13 +4,15 @@ import { MemoryStore } from './memory-store.ts'
 import { applyBatch } from '../../controller/metadata/apply.ts'
 import type { Decision } from '../../controller/metadata/decision.ts'
 import { EMPTY_IMAGE, type MetadataImage, type NodeMetadata } from '../../controller/metadata/image.ts'
-import { unfenceNode } from '../../controller/metadata/node-states.ts'
+import { topicById } from '../../controller/metadata/lookup.ts'
+import { changeEach, unfenceNode } from '../../controller/metadata/node-states.ts'
 import { assignClusterId, registerNode } from '../../controller/metadata/nodes.ts'
+import { isFitToLead, nodeStates } from '../../controller/metadata/partition-change.ts'
 import type { CreateContext } from '../../controller/metadata/topics.ts'
 import type { NodeIncarnation, RegisterNodeRequest } from '../../controller/requests/requests.ts'
 import type { MetadataStore } from './metadata-store.ts'
 import { openSingleVoterLog } from './single-voter-log.ts'
-import type { MetadataRecord, RegisterNodeRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import type { MetadataRecord, PartitionRecord, RegisterNodeRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { encodeUuid } from '../../protocol/naming/ids.ts'
 import { silentLog } from '../../runtime/node.ts'
 import type { Timer } from '../../runtime/runtime.ts'
@@ -43,7 +45,7 @@ export function nodeOf(nodeId: number, changes: Partial<RegisterNodeRecord> = {}
     host: `node${nodeId}`,
     port: 7000 + nodeId,
     rack: '',
-    version: '0.1.0',
+    version: '0.4.0+level.8',
     roles: ['broker', 'controller'],
     nodeEpoch: 1,
     alternatives: [],
@@ -59,6 +61,27 @@ export function commit(image: MetadataImage, { records }: Pick<Decision<unknown>
 
 export function applyRecords(image: MetadataImage, ...records: MetadataRecord[]) {
   return applyBatch(image, image.version, { records })
+}
+
+/**
+ * Stands in for the comparison of logs, in tests whose disks are never damaged: `records`, changed so that a partition without a leader gets
+ * a live eligible replica as its leader in the same batch.
+ */
+export function withElections(image: MetadataImage, records: readonly MetadataRecord[]): MetadataRecord[] {
+  const after = commit(image, { records })
+  const nodes = nodeStates(after)
+  const elections = changeEach(after, nodes, ({ leader, elr }) => {
+    const chosen = elr.find((id) => isFitToLead(id, nodes)) ?? elr.find(nodes.mayLead)
+    return leader === -1 && chosen !== undefined ? { chosen } : undefined
+  }).map(({ record }) => record?.value as PartitionRecord)
+  const isReplaced = ({ record }: MetadataRecord): boolean =>
+    record?.$case === 'partition' &&
+    elections.some(({ topicId, partition }) => topicId === record.value.topicId && partition === record.value.partition)
+  const oneStep = (elected: PartitionRecord): MetadataRecord => {
+    const { leaderEpoch = 0, partitionEpoch = 0 } = topicById(image, elected.topicId)?.partitions[elected.partition] ?? {}
+    return { record: { $case: 'partition', value: { ...elected, leaderEpoch: leaderEpoch + 1, partitionEpoch: partitionEpoch + 1 } } }
+  }
+  return [...records.filter((record) => !isReplaced(record)), ...elections.map(oneStep)]
 }
 
 /** Registers and unfences the node. */

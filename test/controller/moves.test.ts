@@ -11,7 +11,7 @@ import { listReassignments, reassign } from '../../controller/metadata/reassign.
 import { createTopics, growTopics } from '../../controller/metadata/topics.ts'
 import type { AlterNode, ElectLeadersRequest } from '../../controller/requests/requests.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/naming/internal-topics.ts'
-import { clusterOf, commit, createContext, enter } from './fixtures.ts'
+import { clusterOf, commit, createContext, enter, withElections } from './fixtures.ts'
 
 /**
  * Returns the metadata of a cluster with the nodes 1 to `nodes`. The topic `orders` has one partition, whose replicas are the nodes 1 to
@@ -37,7 +37,7 @@ function fence(image: MetadataImage, ...nodeIds: number[]): MetadataImage {
 }
 
 function unfence(image: MetadataImage, nodeId: number): MetadataImage {
-  return commit(image, { records: unfenceNode(image, image.nodes.get(nodeId) as NodeMetadata) })
+  return commit(image, { records: withElections(image, unfenceNode(image, image.nodes.get(nodeId) as NodeMetadata)) })
 }
 
 function move(image: MetadataImage, replicas: number[]): MetadataImage {
@@ -260,8 +260,6 @@ describe('a reassignment', () => {
         asOfVersion: 0,
       })
     const single = orders(3, {}, 1)
-    // The fixture's nodes have an older version, which does not cap `min.insync.replicas` at the number of replicas.
-    expect(raise(single).response.resources[0]?.error?.code).toBe('UPGRADE_REQUIRED')
     const growing = move(single, [1, 2, 3])
     const raised = commit(growing, raise(growing))
     expect(raised.topics.get('orders')?.config.minInsyncReplicas).toBe(2)
@@ -271,13 +269,11 @@ describe('a reassignment', () => {
   it('keeps the replica count of a topic whose minimum is higher, in new partitions and in reassignments', () => {
     const made = orders(3, {}, 1)
     const two = commit(made, growTopics(made, { topics: [{ name: 'orders', partitions: 2 }], validateOnly: false, asOfVersion: 0 }))
-    const first = inSync(move(two, [1, 2, 3]), [1, 2, 3])
     const alter = (image: MetadataImage, set: Record<string, string>) => {
       const resources = [{ resource: { scope: 'topic' as const, name: 'orders' }, set, reset: [] }]
       return alterConfigs(image, { resources, validateOnly: false, asOfVersion: 0 })
     }
-    expect(alter(first, { 'min.insync.replicas': '2' }).response.resources[0]?.error?.code).toBe('UPGRADE_REQUIRED')
-    const value = { topicId: first.topics.get('orders')?.topicId ?? '', key: 'min.insync.replicas', value: '2' }
+    const value = { topicId: two.topics.get('orders')?.topicId ?? '', key: 'min.insync.replicas', value: '2' }
     const stored = commit(two, { records: [{ record: { $case: 'topicConfig', value } }] })
     expect(alter(stored, { 'retention.ms': '1h' }).response.resources[0]?.error).toBeUndefined()
     const grown = commit(stored, growTopics(stored, { topics: [{ name: 'orders', partitions: 3 }], validateOnly: false, asOfVersion: 0 }))

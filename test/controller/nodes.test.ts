@@ -9,7 +9,7 @@ import { clusterOf, commit, createContext, createRequest, idOf, requestOf, runOf
 describe('assignClusterId', () => {
   it('assigns a cluster id once', () => {
     const image = commit(EMPTY_IMAGE, assignClusterId(EMPTY_IMAGE, idOf(5)))
-    expect(image).toMatchObject({ clusterId: idOf(5), featureLevel: 1 })
+    expect(image).toMatchObject({ clusterId: idOf(5), featureLevel: 8 })
     expect(assignClusterId(image, idOf(6)).records).toEqual([])
   })
 

@@ -10,7 +10,7 @@ import { changePartition, nodeStates } from '../../controller/metadata/partition
 import { distrustReplicas } from '../../controller/metadata/distrust-replicas.ts'
 import { createTopics } from '../../controller/metadata/topics.ts'
 import type { AlterPartitionResult } from '../../controller/requests/requests.ts'
-import { clusterOf, commit, createContext, createRequest, idOf, requestOf } from './fixtures.ts'
+import { clusterOf, commit, createContext, createRequest, idOf, requestOf, withElections } from './fixtures.ts'
 
 /** Three nodes and topic `orders`, one partition on all of them. */
 function threeReplicas(configs: Record<string, string> = {}): MetadataImage {
@@ -43,7 +43,7 @@ function fence(image: MetadataImage, ...nodeIds: number[]): MetadataImage {
 }
 
 function unfence(image: MetadataImage, nodeId: number): MetadataImage {
-  return commit(image, { records: unfenceNode(image, nodeOf(image, nodeId)) })
+  return commit(image, { records: withElections(image, unfenceNode(image, nodeOf(image, nodeId))) })
 }
 
 function restart(image: MetadataImage, nodeId: number, changes: Parameters<typeof requestOf>[1] = {}): MetadataImage {

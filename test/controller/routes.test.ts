@@ -1,8 +1,7 @@
 /** Routes in the metadata. */
 import { expect, it } from 'vitest'
 import { applyBatch } from '../../controller/metadata/apply.ts'
-import { levelOf, versionWithLevel } from '../../controller/metadata/feature-levels.ts'
-import { EMPTY_IMAGE, type MetadataImage, type NodeMetadata } from '../../controller/metadata/image.ts'
+import { EMPTY_IMAGE, type MetadataImage } from '../../controller/metadata/image.ts'
 import { alterRoute, ROUTES_MAX, type StoredRoute } from '../../controller/metadata/routes.ts'
 import { imageFromSnapshot, imageToSnapshot } from '../../controller/metadata/snapshot.ts'
 import { alterPush } from '../../controller/metadata/webhooks.ts'
@@ -22,9 +21,8 @@ function withRoutes(names: readonly string[], base: MetadataImage = EMPTY_IMAGE)
   }, base)
 }
 
-it('stores a route in snapshots, and raises the feature level with it', () => {
+it('stores a route in snapshots', () => {
   const image = withRoutes(['a>b'])
-  expect(image.featureLevel).toBe(levelOf('routes'))
   expect([...imageFromSnapshot(imageToSnapshot(image)).routes.values()]).toEqual([routeOf('a>b')])
 })
 
@@ -61,11 +59,4 @@ it('keeps a route and a webhook from sharing a name', () => {
   const after = fromPartial(StoredSubscription, { name: 'a>b' })
   expect(() => alterPush(withRoutes(['a>b']), { name: 'a>b', before: undefined, after })).toThrow('a route has this name')
   expect(() => withRoutes(['a>b'], { ...EMPTY_IMAGE, pushes: new Map([['a>b', after]]) })).toThrow('a webhook has this name')
-})
-
-it('refuses a route while a node runs an older version', () => {
-  const nodes = [versionWithLevel('0.1.0'), '0.1.0+level.4'].map((version, at) => ({ nodeId: at + 1, host: 'n', port: 1, version }))
-  const image = { ...EMPTY_IMAGE, nodes: new Map(nodes.map((node) => [node.nodeId, node as NodeMetadata])) }
-  const message = expect.stringContaining('upgrade or remove node 2')
-  expect(() => withRoutes(['a>b'], image)).toThrow(expect.objectContaining({ code: 'UPGRADE_REQUIRED', message }))
 })

@@ -59,9 +59,3 @@ it.each([
   const stored = MetadataSnapshot.encode(imageToSnapshot(restarted)).finish()
   expect(rates(imageFromSnapshot(MetadataSnapshot.decode(stored)))).toEqual([1000])
 })
-
-it('refuses a throttle while a node would ignore it', () => {
-  const mixed = enter(twoNodes(), 3)
-  expect(decideMove(mixed, [2], 1000)).toMatchObject({ records: [], response: { partitions: [{ error: { code: 'UPGRADE_REQUIRED' } }] } })
-  expect(rates(move(mixed, [2]))).toEqual([undefined])
-})

@@ -175,31 +175,6 @@ describe('settings of a node', () => {
   })
 })
 
-describe('feature levels', () => {
-  const mixed = enter(IMAGE, 4)
-
-  it.each([
-    [ofCluster({ 'retention.ms': '-1' }), 3],
-    [ofCluster({ [RATE]: '5' }, [], '1'), 3],
-    [ofOrders({ 'cleanup.policy': '' }), 3],
-    [ofOrders({ 'backlog.max.records': '5' }), 7],
-    [ofOrders({ 'backlog.groups': 'g' }), 7],
-    [ofOrders({ 'jobs.dedupe.window.ms': '1h' }), 7],
-    [ofOrders({ 'jobs.overdue': 'drop' }), 7],
-    [ofOrders({ 'schema.required': 'value' }), 8],
-    [ofOrders({ 'message.timestamp.before.max.ms': '1d' }), 1],
-    [ofOrders({ [MIN_ISR]: '4' }), 1],
-  ])('%j waits for the last node, and leaves the cluster at level %d', (resource, level) => {
-    expect(refusal(mixed, resource)).toMatch(/^UPGRADE_REQUIRED.*node 4/)
-    expect(alter(IMAGE, resource).featureLevel).toBe(level)
-  })
-
-  it('do not block changes that an older node can approximate', () => {
-    const image = alter(mixed, ofOrders({ 'compression.type': 'lz4', 'retention.ms': '0' }), ofCluster({}, [RATE], '1'))
-    expect([image.featureLevel, orders(image).config.retentionMs]).toEqual([1, 0])
-  })
-})
-
 describe('the topic of an AMQP queue', () => {
   const HOLD = 'retention.hold.unfinished'
   const UNHELD = create(UPGRADED, { name: 'orders', partitions: 1 })

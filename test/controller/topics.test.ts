@@ -162,14 +162,12 @@ describe('createTopics', () => {
       { name: 'my_topic' },
       { name: 'b', partitions: 20_000 },
       { name: 'c', replicas: 3 },
-      { name: 'd', configs: { 'min.insync.replicas': '2' } },
       { name: 'e', configs: { 'retention.mss': '1' } },
     ])
     expect(results.map(({ error }) => error?.message)).toEqual([
       'topic name my_topic differs from my.topic only in dots and underscores',
       '20000 partitions were requested, but a topic can have at most 10000',
       '3 replicas need as many nodes, but only 1 can host replicas',
-      'cannot use a min.insync.replicas above the replication factor (feature level 3) until every node is upgraded; upgrade or remove node 1 (node1:7001)',
       'unknown topic setting "retention.mss"; did you mean retention.ms?',
     ])
   })

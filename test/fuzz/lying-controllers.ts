@@ -59,7 +59,7 @@ const LASTS_MS = 1000
 
 /** The cluster metadata that the fake controller serves: two nodes, and one topic with one partition. */
 export const BATCHES: readonly MetadataBatch[] = [
-  { cluster: { clusterId: CLUSTER_ID, featureLevel: 1 } },
+  { cluster: { clusterId: CLUSTER_ID, featureLevel: 8 } },
   { registerNode: nodeOf(2, { ...CONTROLLER, nodeEpoch: 2 }) },
   { registerNode: nodeOf(1, { nodeEpoch: NODE_EPOCH }) },
   { topic: { name: 'orders', topicId: TOPIC_ID, internal: false } },

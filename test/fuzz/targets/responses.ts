@@ -174,7 +174,13 @@ const TOPIC = {
 
 /** Valid responses for the methods that are not under test: one node, and a topic with two partitions. */
 const VALID_RESPONSES: Readonly<Record<string, unknown>> = {
-  describeCluster: fromPartial(DescribeClusterResponse, { clusterId: 'c', controllerId: 1, metadataVersion: 1, nodes: [NODE] }),
+  describeCluster: fromPartial(DescribeClusterResponse, {
+    clusterId: 'c',
+    controllerId: 1,
+    featureLevel: 8,
+    metadataVersion: 1,
+    nodes: [NODE],
+  }),
   describeTopics: fromPartial(DescribeTopicsResponse, { metadataVersion: 1, nodes: [NODE], topics: [TOPIC] }),
   describeQuorum: fromPartial(DescribeQuorumResponse, { leaderId: 1, term: 1, committedIndex: 1 }),
   initProducer: fromPartial(InitProducerResponse, { producerId: 1 }),

@@ -109,7 +109,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(versions.supportedFeatures).toEqual([
       { name: 'group.version', minVersion: 1, maxVersion: 1 },
       { name: 'share.version', minVersion: 1, maxVersion: 1 },
-      { name: 'tidemark.version', minVersion: 1, maxVersion: FEATURE_LEVEL },
+      { name: 'tidemark.version', minVersion: 8, maxVersion: FEATURE_LEVEL },
       { name: 'transaction.version', minVersion: 2, maxVersion: 2 },
     ])
     expect(versions.finalizedFeatures.map(({ name }) => name)).toEqual(versions.supportedFeatures.map(({ name }) => name))

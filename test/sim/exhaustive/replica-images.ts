@@ -12,7 +12,7 @@ import { createTopics } from '../../../controller/metadata/topics.ts'
 import type { AlterPartitionResult, AlterPartitionsRequest } from '../../../controller/requests/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { MetadataRecord } from '../../../protocol/gen/tidemark/v1/metadata.ts'
-import { clusterOf, commit, createContext, idOf, requestOf } from '../../controller/fixtures.ts'
+import { clusterOf, commit, createContext, idOf, requestOf, withElections } from '../../controller/fixtures.ts'
 import { Interned } from './interned.ts'
 import type { ReplicaBounds } from './replica-bounds.ts'
 
@@ -117,7 +117,7 @@ export class Images {
   #decide(number: number, decide: (image: MetadataImage) => readonly MetadataRecord[]): number {
     const image = this.get(number)
     try {
-      const records = decide(image)
+      const records = withElections(image, decide(image))
       return records.length === 0 ? number : this.#add(applyBatch(image, image.version, { records: [...records] }).image)
     } catch (error) {
       if (!TidemarkError.is(error)) throw error

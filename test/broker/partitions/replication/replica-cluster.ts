@@ -28,7 +28,7 @@ import { TidemarkError } from '../../../../protocol/errors.ts'
 import type { MetadataBatch, MetadataRecord } from '../../../../protocol/gen/tidemark/v1/metadata.ts'
 import type { Runtime } from '../../../../runtime/runtime.ts'
 import { MemoryFiles } from '../../../../testing/memory-files.ts'
-import { createContext, idOf, requestOf } from '../../../controller/fixtures.ts'
+import { createContext, idOf, requestOf, withElections } from '../../../controller/fixtures.ts'
 import { batchOf } from '../../../log/support.ts'
 import { createRequestContext } from '../../records/operations/support.ts'
 import { type Answerer, MemoryNetwork } from './memory-network.ts'
@@ -365,7 +365,7 @@ export class ReplicaCluster {
   /** Applies a controller decision. Nodes receive it through `deliver`. */
   commit(records: readonly MetadataRecord[]): void {
     if (records.length === 0) return
-    const batch = { records: [...records] }
+    const batch = { records: withElections(this.image, records) }
     this.image = applyBatch(this.image, this.image.version, batch).image
     this.#batches.push(batch)
   }
