@@ -8,6 +8,19 @@ import { root } from '../tools.ts'
 export const compiled = join(root, 'dist.pieces')
 export const output = join(root, 'dist')
 
+/** The packages that are bundled. The others stay external, so users get their fixes without a tidemark release. */
+const BUNDLED = [
+  // Only a bundled copy can be made independent of fake timers (`real-timers.ts`). It is also in `dependencies`, so that audits see it.
+  '@grpc/grpc-js',
+  '@js-sdsl/ordered-map',
+  // The client needs only this small part of the package.
+  '@bufbuild/protobuf/wire',
+  // These have no CommonJS build, so Jest cannot load them.
+  'jose',
+  'leven',
+  'tinyqueue',
+]
+
 /** Returns a test for the named modules and everything that they import statically. */
 type LoadedBy = (names: readonly string[]) => (id: string) => boolean
 
@@ -15,17 +28,15 @@ interface BundleOptions {
   readonly entries: readonly string[]
   /** Further entry points: the import specifier for each path in `dist/`. */
   readonly renamed?: Readonly<Record<string, string>>
-  /** The import specifiers of the dependencies to include. The others stay external, so users get their fixes without a tidemark release. */
-  readonly bundled: readonly string[]
   /** The directory of the chunks, in `dist/`. */
   readonly directory: string
   readonly plugins: readonly Plugin[]
   /** Assigns modules that are loaded together to one chunk. */
-  readonly groups: (loadedBy: LoadedBy) => CodeSplittingGroup[]
+  readonly groups?: (loadedBy: LoadedBy) => CodeSplittingGroup[]
 }
 
 /** Writes a CommonJS bundle and its license notices to `dist/`, and returns its chunks. A dynamic `import()` becomes a lazy `require`. */
-export async function bundle({ entries, renamed, bundled, directory, plugins, groups }: BundleOptions): Promise<OutputChunk[]> {
+export async function bundle({ entries, renamed, directory, plugins, groups }: BundleOptions): Promise<OutputChunk[]> {
   const imports = new Map<string, readonly string[]>()
   const pathOf = (name: string): string => join(compiled, `${name}.js`)
   const loadedBy: LoadedBy = (names) => {
@@ -36,7 +47,7 @@ export async function bundle({ entries, renamed, bundled, directory, plugins, gr
   const build = await rolldown({
     cwd: compiled,
     input: { ...Object.fromEntries(entries.map((name) => [name, pathOf(name)])), ...renamed },
-    external: (id) => !id.startsWith('.') && !isAbsolute(id) && !bundled.includes(id),
+    external: (id) => !id.startsWith('.') && !isAbsolute(id) && !BUNDLED.includes(id),
     platform: 'node',
     // After bundling, a dynamically imported module may be in a chunk that is already loaded.
     checks: { ineffectiveDynamicImport: false, pluginTimings: false },
@@ -51,7 +62,7 @@ export async function bundle({ entries, renamed, bundled, directory, plugins, gr
     dynamicImportInCjs: false,
     entryFileNames: '[name].cjs',
     chunkFileNames: `${directory}/[name]-[hash].cjs`,
-    codeSplitting: { groups: groups(loadedBy) },
+    codeSplitting: { groups: groups?.(loadedBy) ?? [] },
   })
   const chunks = written.output.filter((file) => file.type === 'chunk')
   writeFileSync(join(output, directory, 'licenses.txt'), licensesOf(chunks))

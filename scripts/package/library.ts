@@ -21,19 +21,6 @@ export const GRPC = 'library/grpc-js'
 const VERSION_CHECK = 'runtime/node-prerequisites'
 const ENTRIES = [CLIENT, SCHEMAS, TESTING]
 
-/** The packages that both the library and the server bundle. */
-export const BUNDLED = [
-  // Only a bundled copy can be made independent of fake timers (`real-timers.ts`). It is also in `dependencies`, so that audits see it.
-  '@grpc/grpc-js',
-  '@js-sdsl/ordered-map',
-  // The client needs only this small part of the package.
-  '@bufbuild/protobuf/wire',
-  // These have no CommonJS build, so Jest cannot load them.
-  'jose',
-  'leven',
-  'tinyqueue',
-]
-
 export const PORTABLE_REQUIRES: Plugin = {
   name: 'portable-requires',
   transform: {
@@ -69,7 +56,6 @@ export async function buildLibrary(): Promise<OutputChunk[]> {
   const chunks = await bundle({
     entries: [CLIENT, SCHEMAS, VERSION_CHECK, REAL_TIMERS],
     renamed: { [GRPC]: '@grpc/grpc-js' },
-    bundled: BUNDLED,
     directory: 'library',
     plugins: [USE_REAL_TIMERS, PORTABLE_REQUIRES, OPTIONAL_REQUIRES],
     groups: (loadedBy) => [

@@ -1,20 +1,14 @@
 /** Bundles the server, with the CLI and `tidemark/testing` as its entry points. It is CommonJS, which Jest requires. */
 import { cpSync } from 'node:fs'
-import { join, relative } from 'node:path'
+import { join } from 'node:path'
 import type { Plugin } from 'rolldown'
 import { root } from '../tools.ts'
 import { bundle, compiled, output, writeEsModules } from './bundle.ts'
-import { BUNDLED, CLIENT, GRPC, PORTABLE_REQUIRES, TESTING } from './library.ts'
+import { CLIENT, GRPC, PORTABLE_REQUIRES, TESTING } from './library.ts'
 import { USE_REAL_TIMERS } from './real-timers.ts'
 
 /** The CLI's launcher. It is plain JavaScript, so that an unsupported Node.js version can parse it and report that it is too old. */
 const COMMAND = 'cli/tidemark.mjs'
-
-/** The modules that every command loads, and the few that `serve` adds. */
-const COMMANDS = ['cli/main', 'cli/node/serve', 'cli/node/run-node']
-
-/** The modules that a node loads during start-up. */
-const START = ['broker/node/server', 'broker/config/config', 'broker/node/logging', 'runtime/node', 'controller/quorum/level-raft-store']
 
 /** The entry point of schema threads. */
 const SCHEMA_THREAD = 'broker/schemas/thread-main'
@@ -44,21 +38,9 @@ const FROM_LIBRARY: Plugin = {
 export async function buildServer(): Promise<void> {
   const chunks = await bundle({
     entries: ['cli/main', TESTING, SCHEMA_THREAD],
-    bundled: BUNDLED,
     plugins: [THREAD_LOCATION, FROM_LIBRARY, USE_REAL_TIMERS, PORTABLE_REQUIRES],
     // The modules that locate files relative to `import.meta.url` all come from this directory, so their paths stay valid.
     directory: 'cli',
-    // Shared modules get their own chunk, so that the client, the commands and the node do not load each other's code.
-    groups(loadedBy) {
-      const [client, commands, start] = [loadedBy([CLIENT]), loadedBy(COMMANDS), loadedBy(START)]
-      // The node's lazy modules may import any of these, and `tidemark/testing` must not load the commands with them.
-      const isCommon = (id: string): boolean => commands(id) && /^(protocol|runtime)\b/.test(relative(compiled, id))
-      return [
-        { name: 'shared', priority: 3, test: (id) => isCommon(id) || [client, commands, start].filter((loads) => loads(id)).length > 1 },
-        { name: 'command', priority: 2, test: commands },
-        { name: 'node', priority: 1, test: start },
-      ]
-    },
   })
   writeEsModules([TESTING, SCHEMA_THREAD], chunks)
   cpSync(join(root, COMMAND), join(output, COMMAND))
