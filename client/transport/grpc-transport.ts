@@ -31,7 +31,6 @@ import type { TlsOptions } from '../types.ts'
 import { ClusterPin } from './cluster-pin.ts'
 import { isTlsError, unreachableText } from './unreachable.ts'
 import type { CallOptions, Connection, MessageStream, StreamEvents, Transport, UnaryCalls } from './transport.ts'
-import { zeroCopyWriter } from './zero-copy-requests.ts'
 
 /** A connection that is idle for this long can be evicted. grpc-js has closed its socket by then. */
 const IDLE_MS = 5 * 60_000
@@ -289,30 +288,21 @@ class GrpcConnection implements Connection {
   }
 
   openProduce(events: StreamEvents<ProduceResponseMessage>, authorization?: string): MessageStream<ProduceRequestMessage> {
-    const { path, requestSerialize, responseDeserialize } = logService.produceStream
-    return this.#openDirect('ProduceStream', logService.produceStream, events, authorization, () => {
-      const channel = this.#channelWithCapacity('produce')
-      const call = channel.client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize, this.#metadataOf(authorization))
-      return this.#open(channel, call, events, zeroCopyWriter(call, requestSerialize))
-    })
+    return this.#openDirect('ProduceStream', logService.produceStream, events, authorization, () =>
+      this.#openGrpc('produce', logService.produceStream, events, authorization),
+    )
   }
 
   openFetch(events: StreamEvents<FetchResponseMessage>, authorization?: string): MessageStream<FetchRequestMessage> {
-    const { path, requestSerialize, responseDeserialize } = logService.fetchStream
-    return this.#openDirect('FetchStream', logService.fetchStream, events, authorization, () => {
-      const channel = this.#channelWithCapacity('fetch')
-      const call = channel.client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize, this.#metadataOf(authorization))
-      return this.#open(channel, call, events)
-    })
+    return this.#openDirect('FetchStream', logService.fetchStream, events, authorization, () =>
+      this.#openGrpc('fetch', logService.fetchStream, events, authorization),
+    )
   }
 
   openWork(events: StreamEvents<WorkResponse>, authorization?: string): MessageStream<WorkRequest> {
-    const { path, requestSerialize, responseDeserialize } = QueuesService.workStream
-    return this.#openDirect('WorkStream', QueuesService.workStream, events, authorization, () => {
-      const channel = this.#channelWithCapacity('work')
-      const call = channel.client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize, this.#metadataOf(authorization))
-      return this.#open(channel, call, events)
-    })
+    return this.#openDirect('WorkStream', QueuesService.workStream, events, authorization, () =>
+      this.#openGrpc('work', QueuesService.workStream, events, authorization),
+    )
   }
 
   /** Closes all streams and channels. The streams are cancelled first, because closing a channel does not end its calls. */
@@ -418,12 +408,18 @@ class GrpcConnection implements Connection {
     channel.client.close()
   }
 
-  #open<Out, In>(
-    channel: Channel,
-    call: grpc.ClientDuplexStream<Out, In>,
+  #openGrpc<Out, In>(
+    use: TrafficKind,
+    {
+      path,
+      requestSerialize,
+      responseDeserialize,
+    }: Pick<grpc.MethodDefinition<Out, In>, 'path' | 'requestSerialize' | 'responseDeserialize'>,
     events: StreamEvents<In>,
-    write: (message: Out) => void = (message) => call.write(message),
+    authorization: string | undefined,
   ): MessageStream<Out> {
+    const channel = this.#channelWithCapacity(use)
+    const call = channel.client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize, this.#metadataOf(authorization))
     let isClosed = false
     channel.streams.add(call)
     // Detect the end of the call by its `status` event, because a cancelled stream does not always emit `close`.
@@ -442,7 +438,7 @@ class GrpcConnection implements Connection {
     call.on('end', () => closeWith(new TidemarkError('UNAVAILABLE', `${this.#address} ended the stream`)))
     return {
       send: (message) => {
-        if (!isClosed) write(message)
+        if (!isClosed) call.write(message)
       },
       close: () => {
         isClosed = true

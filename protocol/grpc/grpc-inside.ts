@@ -49,36 +49,6 @@ function hasConnector(credentials: grpc.ChannelCredentials): boolean {
   }
 }
 
-/** The nested call objects of grpc-js: intercepting call, resolving call, retrying call, load-balancing call and HTTP/2 call. */
-interface ClientCallInternals {
-  readonly call?: { readonly call?: { readonly child?: { readonly underlyingCalls?: readonly AttemptInternals[] } } }
-}
-
-interface AttemptInternals {
-  readonly call?: { readonly child?: { readonly http2Stream?: Writable } }
-}
-
-/** The HTTP/2 stream of a client's call. Undefined before the call has one. */
-export function http2StreamOf(call: unknown): Writable | undefined {
-  const attempts = (call as ClientCallInternals).call?.call?.child?.underlyingCalls
-  const stream = attempts?.length === 1 ? attempts[0]?.call?.child?.http2Stream : undefined
-  return typeof stream?.write === 'function' ? stream : undefined
-}
-
-export interface ServerCallInternals {
-  readonly stream: Writable
-  readonly handler: { readonly serialize: (message: unknown) => Buffer }
-  /** Builds the frame that is then written to `stream`. */
-  serializeMessage: (message: unknown) => Buffer
-}
-
-/** The internals of the call object that the first server interceptor receives. */
-export function serverCallInternals(call: unknown): ServerCallInternals | undefined {
-  const { stream, handler, serializeMessage } = call as Partial<ServerCallInternals>
-  const isKnown = typeof stream?.write === 'function' && typeof handler?.serialize === 'function' && typeof serializeMessage === 'function'
-  return isKnown ? (call as ServerCallInternals) : undefined
-}
-
 export interface ReceivingCallInternals {
   readonly stream: Pick<Writable, 'once'>
   /** Buffers the message that is arriving. */
@@ -115,9 +85,14 @@ export function http2ServersOf<Http2Server extends { on: unknown }>(server: grpc
   return isMap(http2Servers) ? [...http2Servers.keys()].filter((http2Server) => typeof http2Server.on === 'function') : []
 }
 
+interface InterceptedCall {
+  readonly stream?: Writable
+  readonly nextCall?: InterceptedCall
+}
+
 /** Finds the HTTP/2 stream of a handler's call object by unwrapping all interceptors. */
 export function serverStreamOf(call: object): Writable | undefined {
-  let layer = (call as { readonly call?: unknown }).call
-  while (layer !== undefined && serverCallInternals(layer) === undefined) layer = (layer as { readonly nextCall?: unknown }).nextCall
-  return layer === undefined ? undefined : serverCallInternals(layer)?.stream
+  let layer = (call as { readonly call?: InterceptedCall }).call
+  while (layer?.nextCall !== undefined) layer = layer.nextCall
+  return layer?.stream
 }

@@ -1,8 +1,8 @@
 /**
  * A serialized message that consists of several buffers, for scatter-gather writes.
  *
- * grpc-js expects a single `Buffer` from a serializer, so by default the pieces are concatenated. Code that writes directly to the HTTP/2
- * stream calls the same serializer through `inPieces`, which avoids copying large record batches.
+ * grpc-js expects a single `Buffer` from a serializer, so by default the pieces are concatenated. Direct streams call the same
+ * serializer through `piecesOf`, which avoids copying large record batches.
  */
 import { joinPieces } from './grpc-frame.ts'
 
@@ -25,26 +25,16 @@ let isScatterEnabled = false
 /** Builds the return value of a serializer from its pieces. */
 export function scatter(pieces: readonly Uint8Array[]): Buffer {
   const message = new ScatterMessage(pieces)
-  // The cast satisfies the serializer type, which requires a `Buffer`. `inPieces` and `piecesOf` recover the `ScatterMessage`.
+  // The cast satisfies the serializer type, which requires a `Buffer`. `piecesOf` recovers the `ScatterMessage`.
   return isScatterEnabled ? (message as unknown as Buffer) : message.join()
 }
 
-/** Serializes without concatenating. Returns undefined if the serializer does not use `scatter`. */
-export function inPieces<Message>(serialize: (message: Message) => Buffer, message: Message): ScatterMessage | undefined {
-  const serialized = serializedUncopied(serialize, message)
-  return serialized instanceof ScatterMessage ? serialized : undefined
-}
-
-/** Like `inPieces`, but returns a single piece if the serializer does not use `scatter`. */
+/** Serializes without concatenating. Returns a single piece if the serializer does not use `scatter`. */
 export function piecesOf<Message>(serialize: (message: Message) => Uint8Array, message: Message): ScatterMessage {
-  const serialized = serializedUncopied(serialize, message)
-  return serialized instanceof ScatterMessage ? serialized : new ScatterMessage([serialized])
-}
-
-function serializedUncopied<Message>(serialize: (message: Message) => Uint8Array, message: Message): ScatterMessage | Uint8Array {
   isScatterEnabled = true
   try {
-    return serialize(message)
+    const serialized = serialize(message)
+    return serialized instanceof ScatterMessage ? serialized : new ScatterMessage([serialized])
   } finally {
     isScatterEnabled = false
   }

@@ -2,7 +2,7 @@ import * as grpc from '@grpc/grpc-js'
 import { afterEach, expect, it } from 'vitest'
 import { FetchRequest, ProduceResponse } from '../../protocol/gen/tidemark/v1/log.ts'
 import { type FetchResponseMessage, type LogHandlers, logService, type ProduceRequestMessage } from '../../protocol/grpc/log-codec.ts'
-import { inPieces, scatter } from '../../protocol/grpc/scatter-message.ts'
+import { piecesOf, scatter } from '../../protocol/grpc/scatter-message.ts'
 
 /** Sends the codec's messages through a plain grpc-js client and server. */
 
@@ -143,7 +143,7 @@ it('a request that cannot be decoded fails the call, and the next one works', as
 it('a serialiser returns a buffer to callers that do not request pieces', () => {
   const pieces = [Buffer.from('ab'), Buffer.alloc(0), Buffer.from('cde')]
   const serialize = (): Buffer => scatter(pieces)
-  expect(inPieces(serialize, undefined)).toMatchObject({ length: 5, pieces })
+  expect(piecesOf(serialize, undefined)).toMatchObject({ length: 5, pieces })
   expect(serialize()).toEqual(Buffer.from('abcde'))
-  expect(inPieces(() => Buffer.from('plain'), undefined)).toBeUndefined()
+  expect(piecesOf(() => Buffer.from('plain'), undefined).pieces).toEqual([Buffer.from('plain')])
 })

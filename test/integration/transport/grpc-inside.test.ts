@@ -9,8 +9,6 @@ import { ProxiedNode } from '../proxied-node.ts'
 
 vi.mock('../../../protocol/grpc/grpc-inside.ts', () => ({
   observeConnections: vi.fn<() => boolean>(() => false),
-  http2StreamOf: vi.fn<() => undefined>(),
-  serverCallInternals: vi.fn<() => undefined>(),
   receivingCallInternals: vi.fn<() => undefined>(),
   http2OptionsOf: vi.fn<() => undefined>(),
   http2ServersOf: vi.fn<() => []>(() => []),
