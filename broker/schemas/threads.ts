@@ -2,6 +2,7 @@
 import { fileURLToPath } from 'node:url'
 import workerpool from 'workerpool'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { checkInstallation } from '../../runtime/installation.ts'
 import type { Timer, Timers } from '../../runtime/runtime.ts'
 import type { PreparedSchema, SchemaSource } from '../../schemas/format.ts'
 import type { SchemaParser } from './registry-call.ts'
@@ -86,6 +87,7 @@ class SchemaThread {
         if (this.#closed !== undefined) throw this.#closed
         this.#timer?.cancel()
         this.#pool ??= createPool(this.#limits)
+        if (this.#pool.stats().totalWorkers === 0) checkInstallation()
         return (await this.#pool.exec(name, args, { on: () => this.#endAfter(this.#limits.taskMs) })) as ResultOf<Name>
       } catch (error) {
         throw this.#closed ?? this.#errorOf(error)
@@ -119,6 +121,8 @@ class SchemaThread {
     if (this.#pool === undefined) return exceeded(`the time limit of ${taskMs} ms`)
     if (message.includes('memory limit')) return exceeded(`the memory limit of ${heapMiB} MiB`)
     if (message.includes('call stack size')) return exceeded('the stack limit, because its types are nested too deeply')
+    // The thread may have failed to load a format.
+    checkInstallation()
     return new TidemarkError('INTERNAL', `the schema thread failed: ${message}`, { cause: error })
   }
 }

@@ -4,6 +4,7 @@ import type { ConsoleFiles } from '../../broker/transport/node-network.ts'
 import type { LoadedConfig } from '../../broker/config/config.ts'
 import type { RunningNode } from '../../broker/node/server.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { guardInstallation } from '../../runtime/installation.ts'
 import type { Log } from '../../runtime/runtime.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
 import { tuneBufferAccounting } from './external-memory.ts'
@@ -25,6 +26,7 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
     import('../../runtime/node.ts'),
   ])
   const log = createLog(config, process.stderr.isTTY ?? false, config.machine.nodeCount > 1 ? { node: config.nodeId } : {})
+  guardInstallation(import.meta.dirname, restartRequired(log))
   const stop = new AbortController()
   const stopping = Promise.withResolvers<'signal'>()
   const shutDown = (): void => {
@@ -66,7 +68,18 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
   await node.close()
 }
 
-/** Loads the console code on the first request for it. */
+/** Returns a function that creates the error for a replaced installation, and logs it the first time. */
+function restartRequired(log: Log): () => TidemarkError {
+  const reason = 'the files of tidemark were replaced while this node was running; restart the node'
+  let isLogged = false
+  return () => {
+    if (!isLogged) log.error('node.restart-required', { reason })
+    isLogged = true
+    return new TidemarkError('UNAVAILABLE', reason)
+  }
+}
+
+/** Loads the console on the first request for it. The import fails if the installation, and so the console's files, were replaced. */
 async function openConsole(): Promise<ConsoleFiles> {
   const files = await import('../console-files.ts')
   return files.openConsole()

@@ -4,7 +4,7 @@
  */
 import { existsSync } from 'node:fs'
 import { isBuiltin } from 'node:module'
-import { copyFile, mkdir, readdir, readFile, stat, writeFile } from 'node:fs/promises'
+import { copyFile, cp, mkdir, readdir, readFile, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { VERSION } from '../../protocol/version.ts'
@@ -25,6 +25,7 @@ import {
   Server,
   temporaryDirectory,
 } from './support.ts'
+import { checkReplacedInstallation } from './replaced-installation.ts'
 import { describeToolchains } from './toolchains.ts'
 
 const TOO_OLD = 'tidemark needs Node 26.15 or newer'
@@ -160,6 +161,12 @@ describe('the packed package', () => {
     const [script = ''] = /assets\/[\w-]+\.js/.exec(page) ?? []
     expect((await fetch(new URL(script, address))).headers.get('content-type')).toContain('javascript')
     expect(await new TestRegistry(new URL(address).origin).register('orders-value', avroRecord('Order'))).toBe(1)
+  })
+
+  it('keeps serving when another version is installed over its files, and asks for a restart instead of loading that code', async () => {
+    const copy = join(directory.path, 'node_modules/replaced')
+    await cp(installed, copy, { recursive: true })
+    await checkReplacedInstallation(oldest, copy, env)
   })
 
   it('caches compiled code while the node runs, which V8 reuses at the next start', async () => {
