@@ -23,15 +23,8 @@ const ENTRIES = [CLIENT, SCHEMAS, TESTING]
 
 export const PORTABLE_REQUIRES: Plugin = {
   name: 'portable-requires',
-  transform: {
-    filter: { code: ['createRequire(', '@grpc/proto-loader'] },
-    handler: (code) =>
-      code
-        // The bundler follows only a plain `require`. Otherwise the node would load a second copy of grpc-js.
-        .replaceAll('createRequire(import.meta.url)(', 'require(')
-        // grpc-js loads .proto files only for its channelz and ORCA services, which tidemark does not use.
-        .replaceAll("require('@grpc/proto-loader')", '({})'),
-  },
+  // grpc-js loads .proto files only for its channelz and ORCA services, which tidemark does not use.
+  transform: { filter: { code: '@grpc/proto-loader' }, handler: (code) => code.replaceAll("require('@grpc/proto-loader')", '({})') },
   renderChunk(code, { name, fileName }) {
     // In an application that esbuild bundles as an ES module, `require` cannot load built-in modules.
     const portable = code.replaceAll(/\brequire\("([^"]+)"\)/g, (call, id: string) =>
