@@ -1,30 +1,22 @@
 /** The node's logger, built on pino. It writes JSON lines or human-readable text. */
-import { createRequire } from 'node:module'
-import type { DestinationStream, Logger } from 'pino'
+import pino, { type DestinationStream, type Logger } from 'pino'
 import { printable } from '../../protocol/text/printable.ts'
 import { isError } from '../../runtime/identity.ts'
 import type { Log } from '../../runtime/runtime.ts'
 import type { LogLevel, NodeConfig } from '../config/node-config.ts'
 
-const LEVELS: readonly LogLevel[] = ['debug', 'info', 'warn', 'error', 'silent']
-
 /** Logs to standard error, leaving standard output to the command. `base` has fields for every line. */
 export function createLog(config: Pick<NodeConfig, 'logLevel' | 'logFormat'>, isTerminal: boolean, base: object = {}): Log {
-  // Created lazily on the first log line, because loading pino would slow down startup.
-  let logger: Logger | undefined
-  const minLevel = LEVELS.indexOf(config.logLevel)
+  const logger = createLogger(config, isTerminal)
   const at =
     (level: Exclude<LogLevel, 'silent'>): Log[typeof level] =>
     (event, fields) => {
-      if (LEVELS.indexOf(level) < minLevel) return
-      logger ??= createLogger(config, isTerminal)
-      logger[level]({ ...base, ...plain(fields) }, event)
+      if (logger.isLevelEnabled(level)) logger[level]({ ...base, ...plain(fields) }, event)
     }
   return { debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error') }
 }
 
 function createLogger({ logLevel, logFormat }: Pick<NodeConfig, 'logLevel' | 'logFormat'>, isTerminal: boolean): Logger {
-  const { pino } = createRequire(import.meta.url)('pino') as typeof import('pino')
   const isPretty = logFormat === 'pretty' || (logFormat === 'auto' && isTerminal)
   const stderr = pino.destination({ fd: 2, sync: true })
   const destination: DestinationStream = isPretty ? { write: (line: string) => void stderr.write(prettyLine(line)) } : stderr

@@ -90,18 +90,19 @@ describe('the packed package', () => {
 
   it.each([
     ['tidemark', 'console', ['diff', 'preact', 'uplot']],
-    ['tidemark', 'cli', ['@bufbuild/protobuf', 'jose']],
-    ['tidemark', 'library', ['@bufbuild/protobuf', '@grpc/grpc-js', '@js-sdsl/ordered-map']],
-    ['tidemark-client', 'library', ['@bufbuild/protobuf', '@grpc/grpc-js', '@js-sdsl/ordered-map']],
+    ['tidemark', 'cli', ['@bufbuild/protobuf', 'jose', 'leven', 'tinyqueue']],
+    ['tidemark', 'library', ['@bufbuild/protobuf', '@grpc/grpc-js', '@js-sdsl/ordered-map', 'leven']],
+    ['tidemark-client', 'library', ['@bufbuild/protobuf', '@grpc/grpc-js', '@js-sdsl/ordered-map', 'leven']],
   ])('has the versions and licenses of the packages that %s bundles in its %s', async (packed, part, names) => {
     const args = ['-xzOf', `${packed}-${VERSION}.tgz`, `package/dist/${part}/licenses.txt`]
     const { stdout } = await runOk('tar', args, { cwd: directory.path })
     expect(stdout.match(/^[@a-z]\S*(?= \d+\.\d+\.\d+\S* \()/gm)).toEqual(names)
     // This package ships no license file.
     for (const name of names.filter((one) => one !== '@bufbuild/protobuf')) {
-      const read = (file: string) => readFile(join(root, 'node_modules', name, file), 'utf8')
+      const read = (path: string) => readFile(join(root, 'node_modules', name, path), 'utf8')
+      const [file = ''] = (await readdir(join(root, 'node_modules', name))).filter((one) => /^license/i.test(one))
       const { version, license } = JSON.parse(await read('package.json'))
-      expect(stdout).toContain(`${name} ${version} (${license})\n\n${await read(name === 'jose' ? 'LICENSE.md' : 'LICENSE')}`)
+      expect(stdout).toContain(`${name} ${version} (${license})\n\n${await read(file)}`)
     }
   })
 
@@ -179,7 +180,7 @@ describe('the packed package', () => {
     await expect.poll(async () => (await entries()).some((entry) => entry.isFile())).toBe(true)
     const next = () =>
       runOk(process.execPath, [command, 'version'], { ...options, env: { ...options.env, NODE_DEBUG_NATIVE: 'COMPILE_CACHE' } })
-    await expect.poll(async () => (await next()).stderr).toMatch(/command-\S+\.cjs was accepted/)
+    await expect.poll(async () => (await next()).stderr).toMatch(/cli\/main\.cjs was accepted/)
   })
 
   it('reports an unsupported Node version in one sentence, from the command, the library and a bundle of it', async () => {

@@ -3,6 +3,7 @@ import { readdir, rename, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect } from 'vitest'
 import { connect } from '../../client/index.ts'
+import { COMPRESSIONS } from '../../protocol/compression/compression.ts'
 import { freePort } from '../support/node-process.ts'
 import { avroRecord } from '../support/registry.ts'
 import { Server } from './support.ts'
@@ -28,8 +29,9 @@ export async function checkReplacedInstallation(node: string, installed: string,
       body: JSON.stringify(body),
     })
   const avro = avroRecord('Order')
+  // Only this node loads the console, a schema thread and Avro before the installation.
   expect(await register(ports[1], 'orders', avro)).toMatch(/^200/)
-  expect(await get(ports[1], 'console/')).toMatch(/^200/)
+  expect(await get(ports[1], '')).toMatch(/^200/)
 
   // The files with a hash in their name are gone, and the others have new contents.
   for (const file of await readdir(join(installed, 'dist'), { recursive: true })) {
@@ -40,14 +42,15 @@ export async function checkReplacedInstallation(node: string, installed: string,
 
   await using tm = await connect(ports[0])
   await tm.admin.createTopic('jobs', { partitions: 1 })
-  const queue = tm.queue<string>('jobs', { group: 'workers' })
+  const queue = tm.queue('jobs', { group: 'workers' })
   await tm.transaction((tx) => tx.send('jobs', { value: 'job' }))
+  for (const compression of COMPRESSIONS) await tm.producer({ compression }).send('jobs', { value: 'job'.repeat(500) })
   const stop = new AbortController()
   await queue.work(() => stop.abort(), { signal: stop.signal })
   for (const path of ['topics/jobs/records', 'healthz', 'openapi.json']) expect(await get(ports[0], path), path).toMatch(/^200/)
-  expect(await get(ports[1], 'console/')).toMatch(/^200/)
+  expect(await get(ports[1], '')).toMatch(/^200/)
 
-  expect(await get(ports[0], 'console/')).toMatch(RESTART)
+  expect(await get(ports[0], '')).toMatch(RESTART)
   expect(await register(ports[0], 'orders', avro)).toMatch(RESTART)
   // This node's schema thread is running, but has not loaded this format.
   expect(await register(ports[1], 'events', { schemaType: 'JSON', schema: '{}' })).toMatch(RESTART)
