@@ -4,6 +4,7 @@ import type { ConsoleFiles } from '../../broker/transport/node-network.ts'
 import type { LoadedConfig } from '../../broker/config/config.ts'
 import type { RunningNode } from '../../broker/node/server.ts'
 import { COMPRESSIONS, loadCodec } from '../../protocol/compression/compression.ts'
+import { useNativeCrc32c } from '../../protocol/records/crc32c.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { guardInstallation } from '../../runtime/installation.ts'
 import type { Log } from '../../runtime/runtime.ts'
@@ -11,7 +12,6 @@ import { EXIT } from '../terminal/exit-codes.ts'
 import { tuneBufferAccounting } from './external-memory.ts'
 import { limitGarbage } from './garbage-limit.ts'
 import { onInterrupt, type QuiesceStep, reportStage } from '../terminal/interrupts.ts'
-import { useNativeChecksumOnceNeeded } from './native-checksum.ts'
 import { retainTickObject } from './next-tick.ts'
 
 const TUNED_AFTER_MS = 100
@@ -57,7 +57,8 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
   await started(node)
   // Node.js writes the compile cache when the process exits, but not if it is killed.
   flushCompileCache()
-  useNativeChecksumOnceNeeded()
+  // The package is more than twice as fast. It is optional, because it has no build for some platforms.
+  useNativeCrc32c((await import('@node-rs/crc32').catch(() => undefined))?.crc32c)
   // Tune V8's garbage collection after a short delay, so that it does not slow down the first requests.
   const tuning = setTimeout(() => tuneBufferAccounting(config.machine.nodeCount), TUNED_AFTER_MS)
   const garbageLimit = limitGarbage(runtime.timers)

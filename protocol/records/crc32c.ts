@@ -32,7 +32,7 @@ interface BlockLoop {
 let blockLoop: BlockLoop | undefined
 
 /** An external CRC-32C implementation. `seed` is the checksum of the preceding data. */
-export type Crc32c = (bytes: Uint8Array, seed?: number) => number
+type Crc32c = (bytes: Uint8Array, seed?: number) => number
 
 /**
  * The minimum input size for the native implementation. The overhead of a native call equals the cost of checksumming a few hundred bytes.
@@ -40,22 +40,10 @@ export type Crc32c = (bytes: Uint8Array, seed?: number) => number
 const NATIVE_BYTES_MIN = 1024
 
 let native: Crc32c | undefined
-let firstLargeInputCallback: (() => void) | undefined
 
-/** Invokes `call` on the first input that is large enough to benefit from native code, so that the add-on can be loaded lazily. */
-export function onFirstLongCrc32c(call: () => void): void {
-  firstLargeInputCallback = call
-}
-
-/** Uses `candidate` for large inputs if it matches this implementation on test data. Returns whether it was accepted. */
-export function useNativeCrc32c(candidate: Crc32c): boolean {
-  native = undefined
-  const bytes = Uint8Array.from({ length: 3 * NATIVE_BYTES_MIN + 5 }, (_, at) => (at * at) >>> 3)
-  const isSame = [0, 1, 0xffffffff].every((seed) =>
-    [0, 7, NATIVE_BYTES_MIN].every((start) => candidate(bytes.subarray(start), seed) === crc32c(bytes, start, bytes.length, seed)),
-  )
-  if (isSame) native = candidate
-  return isSame
+/** Uses `implementation` for large inputs. Only nodes do this, because clients load no native code. */
+export function useNativeCrc32c(implementation: Crc32c | undefined): void {
+  native = implementation
 }
 
 /** The standard byte-wise CRC table, used for the bytes after the last whole block. */
@@ -63,12 +51,7 @@ const BYTE_TABLE = makeByteTable()
 
 /** The unsigned checksum of `bytes[start, end)`. `seed` is the checksum of the preceding data. */
 export function crc32c(bytes: Uint8Array, start = 0, end: number = bytes.length, seed = 0): number {
-  if (end - start >= NATIVE_BYTES_MIN) {
-    if (native !== undefined) return native(bytes.subarray(start, end), seed)
-    const call = firstLargeInputCallback
-    firstLargeInputCallback = undefined
-    call?.()
-  }
+  if (native !== undefined && end - start >= NATIVE_BYTES_MIN) return native(bytes.subarray(start, end), seed)
   let register = ~seed
   let at = start
   const blocksEnd = end - ((end - start) & (CRC_BLOCK_BYTES - 1))

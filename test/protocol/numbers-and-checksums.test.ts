@@ -1,6 +1,6 @@
 import { fc } from '../support/properties.ts'
-import { describe, expect, it } from 'vitest'
-import { type Crc32c, crc32c, useNativeCrc32c } from '../../protocol/records/crc32c.ts'
+import { describe, expect, it, vi } from 'vitest'
+import { crc32c, useNativeCrc32c } from '../../protocol/records/crc32c.ts'
 import { readVarint, varintSize, writeVarint } from '../../protocol/records/varint.ts'
 
 describe('variable-length integers', () => {
@@ -73,28 +73,17 @@ describe('CRC-32C', () => {
       expect(crc32c(Buffer.from(bytes.subarray(start, end)))).toBe(pieces)
     }
   })
-  it('uses native code only if that gives the same result', () => {
+  it('gives the same result with the native package', async () => {
     const bytes = Buffer.from(Array.from({ length: 5000 }, (_, index) => (index * 31) >>> 2))
-    const expected = crc32c(bytes, 3, 4999, 17)
-    const calls: number[] = []
-    const slowly: Crc32c = (piece, seed = 0) => {
-      calls.push(piece.length)
-      let checksum = seed
-      // Compute the checksum in pieces of 100 bytes, for which `crc32c` never calls the native implementation.
-      for (let at = 0; at < piece.length; at += 100) checksum = crc32c(piece, at, Math.min(at + 100, piece.length), checksum)
-      return checksum
-    }
+    const checksums = (): number[] => [0, 17, 0xffffffff].flatMap((seed) => [0, 3].map((start) => crc32c(bytes, start, 4999, seed)))
+    const expected = checksums()
+    const native = vi.fn((await import('@node-rs/crc32')).crc32c)
+    useNativeCrc32c(native)
     try {
-      expect(useNativeCrc32c((piece, seed) => slowly(piece, seed) ^ 1)).toBe(false)
-      calls.length = 0
-      expect(crc32c(bytes, 3, 4999, 17)).toBe(expected)
-      expect(calls).toEqual([])
-      expect(useNativeCrc32c(slowly)).toBe(true)
-      calls.length = 0
-      expect(crc32c(bytes, 3, 4999, 17)).toBe(expected)
-      expect(calls).toEqual([4996])
+      expect(checksums()).toEqual(expected)
+      expect(native).toHaveBeenCalledTimes(expected.length)
     } finally {
-      useNativeCrc32c(() => -1)
+      useNativeCrc32c(undefined)
     }
   })
 })
