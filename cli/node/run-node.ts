@@ -3,7 +3,6 @@ import { flushCompileCache } from 'node:module'
 import type { ConsoleFiles } from '../../broker/transport/node-network.ts'
 import type { LoadedConfig } from '../../broker/config/config.ts'
 import type { RunningNode } from '../../broker/node/server.ts'
-import { COMPRESSIONS, loadCodec } from '../../protocol/compression/compression.ts'
 import { useNativeCrc32c } from '../../protocol/records/crc32c.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { guardInstallation } from '../../runtime/installation.ts'
@@ -27,8 +26,6 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
     import('../../runtime/node.ts'),
   ])
   const log = createLog(config, process.stderr.isTTY ?? false, config.machine.nodeCount > 1 ? { node: config.nodeId } : {})
-  // Records must stay readable and writable if another version is installed over this one.
-  await Promise.all(COMPRESSIONS.map(loadCodec))
   guardInstallation(import.meta.dirname, restartRequired(log))
   const stop = new AbortController()
   const stopping = Promise.withResolvers<'signal'>()
