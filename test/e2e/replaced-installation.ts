@@ -51,8 +51,8 @@ export async function checkReplacedInstallation(node: string, installed: string,
   expect(await get(ports[1], '')).toMatch(/^200/)
 
   expect(await get(ports[0], '')).toMatch(RESTART)
-  expect(await register(ports[0], 'orders', avro)).toMatch(RESTART)
-  // This node's schema thread is running, but has not loaded this format.
-  expect(await register(ports[1], 'events', { schemaType: 'JSON', schema: '{}' })).toMatch(RESTART)
+  // The second node's schema thread is running, but has not loaded this format. Both nodes retry until the request's deadline.
+  const refused = [register(ports[0], 'orders', avro), register(ports[1], 'events', { schemaType: 'JSON', schema: '{}' })]
+  for (const response of await Promise.all(refused)) expect(response).toMatch(RESTART)
   await unused.said(RESTART)
 }
