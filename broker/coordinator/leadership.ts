@@ -85,11 +85,6 @@ export class Leadership<S extends { close(reason: TidemarkError): void }> {
     return Array.from(this.#slots.values(), ({ shard }) => shard)
   }
 
-  /** The numbers of the partitions that have a shard. */
-  partitionNumbers(): number[] {
-    return [...this.#slots.keys()]
-  }
-
   /** Returns the shard of a partition, or undefined if this node does not lead the partition. */
   find(number: number): S | undefined {
     const slot = this.#slots.get(number)

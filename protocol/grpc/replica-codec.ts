@@ -208,8 +208,3 @@ export const replicaService = {
     responseDeserialize: decodeReplicaFetchResponse,
   },
 } as const
-
-/** The server-side handlers of `replicaService`. */
-export interface ReplicaHandlers extends grpc.UntypedServiceImplementation {
-  fetch: grpc.handleBidiStreamingCall<ReplicaFetchRequest, ReplicaFetchResponseMessage>
-}
