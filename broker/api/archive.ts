@@ -9,12 +9,10 @@ import { restoreTopic } from '../archive/operations/restore-topic.ts'
 import { verifyArchive } from '../archive/operations/verify.ts'
 import type { Broker } from '../broker.ts'
 import type { MethodTable } from '../records/method.ts'
-import { encodeDescription, encodeReport } from './archive-codec.ts'
 import { withStoreWatchdog } from '../archive/operations/store-watchdog.ts'
-import { coded, same } from './coded.ts'
 
 export const ARCHIVE_METHODS: MethodTable<Broker, 'Archive' | 'ArchiveReports'> = {
-  'Archive/DescribeArchive': { permissions: [topic('describe')], run: coded(same, describeArchive, encodeDescription) },
+  'Archive/DescribeArchive': { permissions: [topic('describe')], run: describeArchive },
   'Archive/ListArchive': { permissions: [cluster('alter')], run: withStoreWatchdog(listArchive) },
   'Archive/VerifyArchive': { permissions: [cluster('alter'), topic('describe')], run: withStoreWatchdog(verifyArchive) },
   'Archive/CreateRestorePoint': {
@@ -25,13 +23,14 @@ export const ARCHIVE_METHODS: MethodTable<Broker, 'Archive' | 'ArchiveReports'> 
   // `read` refers to the archived topic, and `create` to the new one.
   'Archive/RestoreTopic': { permissions: [cluster('alter'), topic('read'), topic('create')], run: withStoreWatchdog(restoreTopic) },
   'Archive/RestoreCluster': { permissions: [cluster('alter')], run: withStoreWatchdog(restoreCluster) },
-  'ArchiveReports/ReportArchive': { run: (_, broker, request) => reportArchive(broker, request).then(encodeReport) },
+  'ArchiveReports/ReportArchive': { kind: 'read', run: (_, broker, request) => reportArchive(broker, request) },
   'ArchiveReports/AdvancePoint': {
+    kind: 'read',
     run: (_, broker, request) => {
       // The nodes of a machine take their last point after they have stopped serving clients.
       if (!broker.isStopping) broker.checkServing()
       return broker.archive.points.advance(request)
     },
   },
-  'ArchiveReports/SealPartitions': { run: ({ signal }, broker, request) => sealPartitions(broker, request, signal) },
+  'ArchiveReports/SealPartitions': { kind: 'read', run: ({ signal }, broker, request) => sealPartitions(broker, request, signal) },
 }

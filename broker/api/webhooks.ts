@@ -1,9 +1,8 @@
 /** Webhooks, which the API calls subscriptions. */
-import { audited } from '../access/audit/audited.ts'
+import type { ChangeDescriber } from '../access/audit/audited.ts'
 import { group, topic } from '../access/required-permissions.ts'
 import type { Broker } from '../broker.ts'
 import type { MethodTable } from '../records/method.ts'
-import { webhookAction } from '../webhooks/audit-changes.ts'
 import {
   createWebhook,
   deleteWebhook,
@@ -14,43 +13,20 @@ import {
   updateWebhook,
   validateWebhook,
 } from '../webhooks/operations/webhooks.ts'
-import { coded } from './coded.ts'
-import { decodeCreateWebhook, decodeValidateWebhook, encodeCreated, encodeWebhook, encodeWebhooks } from './webhook-codec.ts'
+
+const READER = [group('read'), topic('read')]
 
 export const WEBHOOK_METHODS: MethodTable<Broker, 'Push'> = {
-  'Push/CreateSubscription': { permissions: [group('read'), topic('read')], run: coded(decodeCreateWebhook, createWebhook, encodeCreated) },
-  'Push/ValidateSubscription': {
-    permissions: [group('read'), topic('read')],
-    run: coded(decodeValidateWebhook, validateWebhook, (differences) => differences),
-  },
-  'Push/UpdateSubscription': {
-    permissions: [group('read'), topic('read')],
-    run: coded(
-      ({ filter, ...change }) => ({ ...change, filter: filter?.conditions }),
-      updateWebhook,
-      (subscription) => ({ subscription: encodeWebhook(subscription) }),
-    ),
-  },
-  'Push/ListSubscriptions': { permissions: [group('describe'), topic('describe')], run: coded(nameOf, listWebhooks, encodeWebhooks) },
-  'Push/PauseSubscription': {
-    permissions: [group('read'), topic('read')],
-    run: coded(nameOf, audited(pauseWebhook, webhookAction('pause')), emptyResponse),
-  },
-  'Push/ResumeSubscription': {
-    permissions: [group('read'), topic('read')],
-    run: coded(nameOf, audited(resumeWebhook, webhookAction('resume')), emptyResponse),
-  },
-  'Push/TestSubscription': {
-    permissions: [group('read'), topic('read')],
-    run: coded(nameOf, audited(testWebhook, webhookAction('test')), (attempt) => ({ attempt })),
-  },
-  'Push/DeleteSubscription': { permissions: [group('read'), topic('read')], run: coded(nameOf, deleteWebhook, emptyResponse) },
+  'Push/CreateSubscription': { permissions: READER, run: createWebhook },
+  'Push/ValidateSubscription': { permissions: READER, run: validateWebhook },
+  'Push/UpdateSubscription': { permissions: READER, run: updateWebhook },
+  'Push/ListSubscriptions': { permissions: [group('describe'), topic('describe')], kind: 'read', run: listWebhooks },
+  'Push/PauseSubscription': { permissions: READER, audit: webhookAction('pause'), run: pauseWebhook },
+  'Push/ResumeSubscription': { permissions: READER, audit: webhookAction('resume'), run: resumeWebhook },
+  'Push/TestSubscription': { permissions: READER, audit: webhookAction('test'), run: testWebhook },
+  'Push/DeleteSubscription': { permissions: READER, run: deleteWebhook },
 }
 
-function nameOf({ name }: { readonly name: string }): string {
-  return name
-}
-
-function emptyResponse(): Record<string, never> {
-  return {}
+function webhookAction(action: 'pause' | 'resume' | 'test'): ChangeDescriber<{ readonly name: string }, unknown> {
+  return { requested: ({ name }) => ({ action, type: 'push', name }) }
 }

@@ -1,6 +1,8 @@
 /** The archive service of a node. It schedules the work of the partitions that the node leads, and reports its progress. */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { ReportArchiveResponse } from '../../protocol/gen/tidemark/v1/archive_reports.ts'
+import { toErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import type { Log, Timer } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import { quietLog } from '../limits/quiet-log.ts'
@@ -131,7 +133,7 @@ export class Archive implements ArchiveServices {
   }
 
   /** The progress of the partitions that this node leads, of the given topics or of all. */
-  report(topics: readonly string[] = []): Omit<NodeProgress, 'metadata'> {
+  report(topics: readonly string[] = []): NodeProgress {
     const names = new Set(topics)
     const partitions = this.node.partitions
       .open()
@@ -143,11 +145,11 @@ export class Archive implements ArchiveServices {
         progress: this.#archiveOf(one).progress,
       }))
       .filter(({ progress }) => progress !== undefined)
-    return { partitions, error: this.#backup.error ?? this.sharedStore.error }
+    return { partitions, error: toErrorDetail(this.#backup.error ?? this.sharedStore.error) }
   }
 
   /** Not part of `report`, because metrics and health checks do not need it. */
-  reportCluster(): Pick<NodeProgress, 'metadata' | 'point' | 'coverage'> {
+  reportCluster(): Pick<ReportArchiveResponse, 'metadata' | 'point' | 'coverage'> {
     const { taker, participant } = this.points
     const { progress } = taker
     return {

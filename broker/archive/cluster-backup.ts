@@ -5,13 +5,13 @@
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { responsibleNode } from '../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { MetadataArchiveStatus } from '../../protocol/gen/tidemark/v1/archive.ts'
 import { MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { purgeDeletedTopics } from './deleted-topics.ts'
 import { wasSkipped } from './diverged.ts'
 import { encodeDocument, ifCorrupt, readDocument } from './documents.ts'
 import { isSnapshotKey, snapshotFolder, snapshotKey } from './layout.ts'
 import { snapshotDocument } from './metadata-documents.ts'
-import type { MetadataProgress } from './progress.ts'
 import { type ArchiveServices, sweepPeriodMs } from './services.ts'
 import type { ObjectStore } from './store/object-store.ts'
 
@@ -40,7 +40,7 @@ export class ClusterBackup {
   }
 
   /** Undefined unless this node does the work. */
-  get status(): MetadataProgress | undefined {
+  get status(): MetadataArchiveStatus | undefined {
     if (!this.isResponsible) return undefined
     return { archivedMs: this.#written?.atMs ?? 0, pending: this.#written?.contentVersion !== this.contentVersion }
   }

@@ -130,7 +130,7 @@ export function healthWarnings(access: Access, { config, time, archive }: Archiv
 }
 
 /** Returns at most one warning. It names the partition that has waited longest among those that the caller may describe. */
-export function archiveWarnings(access: Access, report: Omit<NodeProgress, 'metadata'>, everyMs: number, nowMs: number): HealthReason[] {
+export function archiveWarnings(access: Access, report: NodeProgress, everyMs: number, nowMs: number): HealthReason[] {
   const isVisible = visibleTo(access)
   const behind = report.partitions
     .flatMap(({ topic, partition, progress }) => (progress && isBehind(progress, everyMs) ? [{ topic, partition, ...progress }] : []))

@@ -1,7 +1,9 @@
 /** The archive of one partition during one leader epoch. Decides which work is due, and runs one step of it at a time. */
 import { archivedBelow, isReleased } from '../../controller/metadata/archives.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { PartitionArchiveProgress } from '../../protocol/gen/tidemark/v1/archive.ts'
 import type { Extent, Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
+import { toErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import { observeAbort, unobserveAbort } from '../../runtime/abort.ts'
 import type { Timer } from '../../runtime/runtime.ts'
@@ -16,7 +18,6 @@ import { loadLog, needsDownload } from './load-log.ts'
 import { emptyManifest, withoutExpired } from './manifest.ts'
 import { ManifestWriter } from './manifest-writer.ts'
 import { type Cut, PointManifests } from './points/point-manifest.ts'
-import type { PartitionProgress } from './progress.ts'
 import { reconcile } from './reconcile.ts'
 import { ArchiveRetention, isCopying } from './retention.ts'
 import { type ArchiveServices, sweepPeriodMs } from './services.ts'
@@ -116,7 +117,7 @@ export class PartitionArchive implements LedArchive {
   }
 
   /** Undefined if the partition is neither copied nor has an archive. */
-  get progress(): PartitionProgress | undefined {
+  get progress(): PartitionArchiveProgress | undefined {
     const { partition, services } = this.#writer
     const isCopied = isCopying(this.#writer)
     if (!isCopied && isReleased(partition.archiveState)) return undefined
@@ -130,7 +131,7 @@ export class PartitionArchive implements LedArchive {
       lagMs: hasPending ? Math.ceil(nowMs - sinceMs) : 0,
       loading: !partition.isLeader || this.#mayFindNewer,
       // A partition that has nothing to archive is not affected by an outage of the store.
-      error: hasPending || partition.archiveState !== undefined ? this.#error : undefined,
+      error: hasPending || partition.archiveState !== undefined ? toErrorDetail(this.#error) : undefined,
     }
   }
 

@@ -7,11 +7,10 @@ import type { Router } from '../records/router.ts'
 import type { CommitBatcher } from './commit-batcher.ts'
 import type { DownloadCache } from './download-cache.ts'
 import type { PointName } from './layout.ts'
-import type { RemotePoints } from './points/steps.ts'
 import type { Stores } from './stores.ts'
 
 export type ArchiveDeps = Pick<PartitionServices, 'catchUp' | 'config' | 'controller' | 'partitions' | 'runtime' | 'time' | 'view'> & {
-  readonly router: Router<RemotePoints>
+  readonly router: Router
 }
 
 export interface ArchiveServices {

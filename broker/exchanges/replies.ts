@@ -1,7 +1,7 @@
 /** Direct reply-to: a reply address names a node and a channel, and a reply is delivered there at most once, without a queue. */
 import { THIS_NODE } from '../records/router.ts'
 import { Batcher } from './batcher.ts'
-import { CALL_TIMEOUT_MS, type ExchangeDeps, randomId } from './services.ts'
+import { type ExchangeDeps, randomId } from './services.ts'
 import { memoryOf, type QueuedMessage } from './stores/store.ts'
 
 export const REPLY_QUEUE = 'amq.rabbitmq.reply-to'
@@ -41,7 +41,7 @@ export class Replies {
   async send(message: QueuedMessage): Promise<void> {
     if (!this.isOpen(message.routingKey)) return
     const nodeId = nodeOf(message.routingKey)
-    const sender = this.#senders.get(nodeId) ?? new Batcher((messages: readonly QueuedMessage[]) => this.#forward(nodeId, [...messages]))
+    const sender = this.#senders.get(nodeId) ?? new Batcher((messages: readonly QueuedMessage[]) => this.#forward(nodeId, messages))
     this.#senders.set(nodeId, sender)
     await sender.add(message, memoryOf(message))
   }
@@ -50,15 +50,10 @@ export class Replies {
     for (const message of messages) this.#receivers.get(message.routingKey)?.(message)
   }
 
-  #forward(nodeId: number, messages: QueuedMessage[]): Promise<unknown> {
+  #forward(nodeId: number, messages: readonly QueuedMessage[]): Promise<unknown> {
     const { router, runtime } = this.#broker
     return router
-      .toNode<unknown>(THIS_NODE, nodeId, {
-        kind: 'write',
-        timeoutMs: CALL_TIMEOUT_MS,
-        local: () => this.receive(messages),
-        remote: (node) => node.deliverReplies({ messages }),
-      })
+      .callNode(THIS_NODE, nodeId, 'ExchangeNodes/DeliverReplies', { messages })
       .catch((error: unknown) => runtime.log.warn('exchanges.replies-lost', { nodeId, count: messages.length, error }))
   }
 }

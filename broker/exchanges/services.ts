@@ -1,11 +1,4 @@
-/** The services of a node that the exchanges use, and their calls to other nodes. */
-import type {
-  AwaitMetadataRequest,
-  CountTemporaryQueuesResponse,
-  DeliverRepliesRequest,
-  QueueHomeRequest,
-  QueueHomeResponse,
-} from '../../protocol/gen/tidemark/v1/exchange_nodes.ts'
+/** The services of a node that the exchanges use, and their totals. */
 import type { StaleLeases } from '../membership/stale-leases.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import type { ManagedQueueDeps } from '../queues/operations/managed-queues.ts'
@@ -15,15 +8,8 @@ import type { Router } from '../records/router.ts'
 import type { LibraryTransactionsDeps } from '../transactions/operations/library-transactions.ts'
 import type { Transactions } from '../transactions/transactions.ts'
 
-export interface RemoteExchanges {
-  awaitMetadata(request: AwaitMetadataRequest): Promise<object>
-  callQueueHome(request: QueueHomeRequest): Promise<QueueHomeResponse>
-  countTemporaryQueues(request: object): Promise<CountTemporaryQueuesResponse>
-  deliverReplies(request: DeliverRepliesRequest): Promise<object>
-}
-
 export type ExchangeDeps = {
-  readonly router: Router<RemoteExchanges>
+  readonly router: Router
   readonly transactions: Transactions
   /** See `../membership/metadata-lease.ts`. */
   readonly hasMetadataLease: () => boolean

@@ -109,18 +109,12 @@ export class TopologyClient {
     }
   }
 
-  async #hasApplied(nodeId: number, metadataVersion: number): Promise<boolean> {
-    try {
-      await this.#broker.router.toNode<unknown>(THIS_NODE, nodeId, {
-        kind: 'read',
-        timeoutMs: METADATA_WAIT_MS,
-        local: () => undefined,
-        remote: (node) => node.awaitMetadata({ metadataVersion }),
-      })
-      return true
-    } catch {
-      return false
-    }
+  #hasApplied(nodeId: number, metadataVersion: number): Promise<boolean> {
+    const options = { timeoutMs: METADATA_WAIT_MS }
+    return this.#broker.router.callNode(THIS_NODE, nodeId, 'ExchangeNodes/AwaitMetadata', { metadataVersion }, options).then(
+      () => true,
+      () => false,
+    )
   }
 
   /** Outlasts a request to a controller that hangs. */

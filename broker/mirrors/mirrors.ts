@@ -1,11 +1,12 @@
 /** Runs the mirrors of a node. Each node copies the partitions that it leads, so copying moves with leadership. */
 import { isDeepStrictEqual } from 'node:util'
 import { isCopying, type StoredMirror } from '../../controller/metadata/mirror-state.ts'
+import type { MirrorReport } from '../../protocol/gen/tidemark/v1/mirror_nodes.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { everyOnceUsed } from '../coordinator/once-used.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { PartitionCopy } from './partition-copy.ts'
-import type { Link, MirrorReport, MirrorServices } from './services.ts'
+import type { Link, MirrorServices } from './services.ts'
 import { Session } from './session.ts'
 import { ownerProblem } from './settings.ts'
 

@@ -1,12 +1,13 @@
 /** The metrics and health warnings of mirrors. A node reports the partitions that it leads and the tasks that it runs. */
 import { responsibleNode } from '../../controller/metadata/lookup.ts'
 import { topicsOfMirror } from '../../controller/metadata/mirror-state.ts'
+import type { MirrorPartition } from '../../protocol/gen/tidemark/v1/mirrors.ts'
 import { type Access, CLUSTER_NAME } from '../access/access.ts'
 import { visibleTo } from '../access/topic-visibility.ts'
 import { collected, labelled, type Metrics, type Scrape, unlessEmpty, worstRows } from '../telemetry/metrics.ts'
 import { type HealthReason, listedWarnings } from '../telemetry/warnings.ts'
 import type { Mirrors } from './mirrors.ts'
-import type { MirrorPartition, MirrorServices } from './services.ts'
+import type { MirrorServices } from './services.ts'
 import { ownerProblem } from './settings.ts'
 import { perCause } from './summaries.ts'
 

@@ -4,6 +4,7 @@
  */
 import { checkpointOf, isCopying, type MirrorCheckpoint, type TopicMirror } from '../../controller/metadata/mirror-state.ts'
 import { effectiveConfig } from '../../controller/metadata/topic-defaults.ts'
+import type { MirrorPartition } from '../../protocol/gen/tidemark/v1/mirrors.ts'
 import { readBaseOffset, readLastOffset, readMaxTimestamp, readRecordCount } from '../../protocol/records/batch-header.ts'
 import { withoutRecords } from '../../protocol/records/batch-rewrite.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
@@ -12,7 +13,7 @@ import type { Partition } from '../partitions/partition.ts'
 import { FILLER_OFFSETS_MAX, fillerBatch, markerAt, readSourceBatches } from './batches.ts'
 import { type CopiedRange, isHistoryReplaced } from './history-check.ts'
 import { OpenTransactions } from './open-transactions.ts'
-import type { MirrorPartition, MirrorServices } from './services.ts'
+import type { MirrorServices } from './services.ts'
 import type { FetchedPartition, SourceCluster, SourcePartition } from './source.ts'
 
 /** The bounds of the interval at which `syncedMs` is saved. A new leader overestimates the lag time by up to that interval. */

@@ -1,6 +1,7 @@
 /** Inspects the source before a mirror is created. It changes nothing. */
 import { isMirroredSetting } from '../../controller/metadata/mirror-state.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { CreateMirrorResponse } from '../../protocol/gen/tidemark/v1/mirrors.ts'
 import { companionSources } from '../../protocol/jobs/companion-topics.ts'
 import { topicNameProblem } from '../../protocol/naming/names.ts'
 import { keptSetting } from '../../protocol/settings/kept-settings.ts'
@@ -8,7 +9,7 @@ import { parseTopicSetting, TOPIC_SETTINGS, topicSetting } from '../../protocol/
 import { parseSize } from '../../protocol/text/units.ts'
 import { mapConcurrently } from '../../runtime/concurrently.ts'
 import { listOnCoordinators } from '../groups/topic-groups.ts'
-import type { CreateMirrorResponse, Link } from './services.ts'
+import type { Link } from './services.ts'
 import { selector } from './settings.ts'
 import { atLeaders, readOffsets, type SourceTopic } from './source.ts'
 import { perCause } from './summaries.ts'

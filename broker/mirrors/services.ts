@@ -1,54 +1,17 @@
-/** The services of a node that mirrors use, and the calls between nodes. The `mirror*.proto` files document the fields of the types. */
+/** The services of a node that mirrors use, and their connections to a source. */
 import type { StoredMirror } from '../../controller/metadata/mirror-state.ts'
 import type { RequestOf } from '../../controller/requests/requests.ts'
-import type {
-  MirrorNodeRequest,
-  MirrorReport,
-  SyncMirrorGroupsRequest,
-  SyncMirrorGroupsResponse,
-} from '../../protocol/gen/tidemark/v1/mirror_nodes.ts'
-import type { PromoteMirrorResponse, VerifyMirrorRequest, VerifyMirrorResponse } from '../../protocol/gen/tidemark/v1/mirrors.ts'
-import type { RemoteGroups } from '../groups/operations/groups.ts'
 import type { TopicGroupsDeps } from '../groups/topic-groups.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import type { Retention } from '../retention/retention.ts'
 import type { Router } from '../records/router.ts'
-import type { RegistryDeps, RemoteRegistry } from '../schemas/operations/registry.ts'
+import type { RegistryDeps } from '../schemas/operations/registry.ts'
 import { type OpenSource, type Source, type SourceCluster, sourceError } from './source.ts'
-
-export type {
-  MirrorNodeRequest,
-  MirrorReport,
-  MirrorWarning,
-  SyncMirrorGroupsRequest,
-  SyncMirrorGroupsResponse,
-} from '../../protocol/gen/tidemark/v1/mirror_nodes.ts'
-export type { MirrorSettings, PromotedPartition } from '../../protocol/gen/tidemark/v1/mirror_types.ts'
-export type {
-  CreateMirrorRequest,
-  CreateMirrorResponse,
-  MirrorDescription,
-  MirrorPartition,
-  PromoteMirrorRequest,
-  PromoteMirrorResponse,
-  ResumeMirrorRequest,
-  UpdateMirrorRequest,
-  VerifyMirrorRequest,
-  VerifyMirrorResponse,
-} from '../../protocol/gen/tidemark/v1/mirrors.ts'
 
 export type MirrorRequest = Pick<StoredMirror, 'name'>
 
-/** The mirror operations of another node. */
-export interface RemoteMirrors {
-  reportMirror(request: MirrorNodeRequest): Promise<MirrorReport>
-  readMirrorEnds(request: MirrorNodeRequest): Promise<PromoteMirrorResponse>
-  syncMirrorGroups(request: SyncMirrorGroupsRequest): Promise<SyncMirrorGroupsResponse>
-  compareMirrorPage(request: VerifyMirrorRequest): Promise<VerifyMirrorResponse>
-}
-
 export type MirrorServices = {
-  readonly router: Router<RemoteMirrors & RemoteGroups & RemoteRegistry>
+  readonly router: Router
   readonly openSource: OpenSource
   readonly retention: Pick<Retention, 'neededOffset'>
 } & PartitionServices &

@@ -1,5 +1,6 @@
 /** Validates and interprets the settings of a mirror, and removes their secrets. */
 import type { StoredMirror } from '../../controller/metadata/mirror-state.ts'
+import type { MirrorSettings } from '../../protocol/gen/tidemark/v1/mirror_types.ts'
 import { splitAddress } from '../../protocol/naming/addresses.ts'
 import { isScramMechanism } from '../../protocol/scram.ts'
 import { parseRegistryUrl } from '../../schemas/http-transport.ts'
@@ -8,7 +9,6 @@ import type { Guard } from '../access/guard.ts'
 import { accessOfOwner, isOwnerDeleted, ownerBlockOf } from '../access/owner-access.ts'
 import { TopicPatterns } from '../groups/topic-patterns.ts'
 import { invalidRequest } from '../limits/request-checks.ts'
-import type { MirrorSettings } from './services.ts'
 
 /** Enough for a bundle of CA certificates. */
 const SETTINGS_LENGTH_MAX = 512 * 1024

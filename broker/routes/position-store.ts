@@ -5,24 +5,19 @@
  * a former leader and its successor, only one of them can commit.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { ClearRoutePositionsResponse, CommitRoutePositionsRequest } from '../../protocol/gen/tidemark/v1/route_coordinator.ts'
+import { loadCommittedIn } from '../groups/committed-offsets.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
 import type { GroupState } from '../groups/group-state.ts'
 import type { LiveGroup } from '../groups/live-group.ts'
 import { type CommitResult, commitOffsets, deleteGroup } from '../groups/offsets.ts'
-import {
-  type CommittedOffset,
-  fetchOffsets,
-  offsetsContext,
-  type RemoteGroups,
-  waitForPendingOffsets,
-} from '../groups/operations/groups.ts'
+import { type CommittedOffset, offsetsContext, waitForPendingOffsets } from '../groups/operations/groups.ts'
 import { decideStaging } from '../groups/operations/stage-offsets.ts'
 import { partitionKey } from '../groups/partition-keys.ts'
 import { hasPendingOffset } from '../groups/pending-offsets.ts'
-import { nodeContext } from '../records/node-context.ts'
-import { type RoutedCall, THIS_NODE } from '../records/router.ts'
+import { type Target, THIS_NODE } from '../records/router.ts'
 import { isRouteMetadata } from './position.ts'
-import type { ClearRoutePositionsResponse, CommitRoutePositionsRequest, RemoteRoutes, RouteServices } from './services.ts'
+import type { RouteServices } from './services.ts'
 
 const TIMEOUT_MS = 15_000
 
@@ -30,32 +25,21 @@ const TIMEOUT_MS = 15_000
 export const PURPOSE = 'routes'
 
 /** Returns the committed offsets of a route in one topic, by partition. A result that is out of date makes the next commit fail. */
-export async function loadOffsets(broker: RouteServices, name: string, topicId: string): Promise<Map<number, CommittedOffset | undefined>> {
-  const request = { group: name, memberId: undefined, partitions: [] }
-  const { partitions } = await toCoordinator(broker, name, 0, {
-    kind: 'read',
-    local: () => fetchOffsets(nodeContext(broker, PURPOSE), broker, request),
-    remote: (node) => node.fetchOffsets(request),
-  })
-  return new Map(partitions.filter((one) => one.topicId === topicId).map(({ partition, committed }) => [partition, committed]))
+export async function loadOffsets(broker: RouteServices, name: string, topicId: string): Promise<Map<number, CommittedOffset>> {
+  await broker.groups.topic.ensure()
+  return loadCommittedIn(broker, name, topicId, TIMEOUT_MS)
 }
 
 /** Commits positions, or stages them in a transaction, in one attempt. */
-export function commitPositions(broker: RouteServices, request: CommitRoutePositionsRequest): Promise<void> {
-  return toCoordinator(broker, request.name, 0, {
-    kind: 'idempotent',
-    local: () => commitAtCoordinator(broker, request),
-    remote: (node) => node.commitRoutePositions(request),
-  })
+export async function commitPositions(broker: RouteServices, request: CommitRoutePositionsRequest): Promise<void> {
+  await broker.router.callLeader(THIS_NODE, await coordinatorOf(broker, request.name), 'RouteCoordinator/CommitRoutePositions', request)
 }
 
 /** Deletes the group that a deleted route has left behind, if any. */
-export function clearPositions(broker: RouteServices, name: string): Promise<ClearRoutePositionsResponse> {
-  return toCoordinator(broker, name, broker.router.failoverMs, {
-    kind: 'idempotent',
-    local: () => clearAtCoordinator(broker, name),
-    remote: (node) => node.clearRoutePositions(name),
-  })
+export async function clearPositions(broker: RouteServices, name: string): Promise<ClearRoutePositionsResponse> {
+  const { router } = broker
+  const coordinator = await coordinatorOf(broker, name)
+  return router.callLeader(THIS_NODE, coordinator, 'RouteCoordinator/ClearRoutePositions', { name }, { retryMs: router.failoverMs })
 }
 
 export async function commitAtCoordinator(broker: RouteServices, request: CommitRoutePositionsRequest): Promise<void> {
@@ -110,15 +94,9 @@ export async function clearAtCoordinator(broker: RouteServices, name: string): P
   return { isConsumerGroup }
 }
 
-async function toCoordinator<Result>(
-  { groups: { topic }, router }: RouteServices,
-  name: string,
-  retryMs: number,
-  call: Omit<RoutedCall<Result, RemoteRoutes & RemoteGroups>, 'timeoutMs'>,
-): Promise<Result> {
+async function coordinatorOf({ groups: { topic } }: RouteServices, name: string): Promise<Target> {
   await topic.ensure()
-  const coordinator = { topic: topic.name, partition: topic.partitionOf(name)?.number ?? 0 }
-  return router.toLeader(THIS_NODE, coordinator, { ...call, timeoutMs: TIMEOUT_MS, retryMs })
+  return { topic: topic.name, partition: topic.partitionOf(name)?.number ?? 0 }
 }
 
 function conflict(message: string): TidemarkError {

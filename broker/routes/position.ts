@@ -5,6 +5,7 @@
  * committed atomically with the copies.
  */
 import type { StoredRoute } from '../../controller/metadata/routes.ts'
+import type { RouteOffset } from '../../protocol/gen/tidemark/v1/route_coordinator.ts'
 
 export interface RouteCounts {
   readonly copied: number
@@ -24,12 +25,6 @@ export interface Position extends RouteCounts {
    * delete were already gone when it started. 0 if it is not known.
    */
   readonly settledBelow: number
-}
-
-/** A position as it is stored in the group. */
-export interface RouteOffset extends Pick<Position, 'offset' | 'leaderEpoch'> {
-  readonly partition: number
-  readonly metadata: string
 }
 
 export const NO_COUNTS: RouteCounts = { copied: 0, filtered: 0, lost: 0 }

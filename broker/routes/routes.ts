@@ -2,13 +2,14 @@
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { StoredRoute } from '../../controller/metadata/routes.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { RoutePartitionError } from '../../protocol/gen/tidemark/v1/route_coordinator.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
 import { KEYS_MAX } from './copied-keys.ts'
 import { Copier } from './copier.ts'
 import { blockedReason } from './permissions.ts'
 import { NO_COUNTS, type RouteCounts } from './position.ts'
-import type { RoutePartitionError, RouteServices } from './services.ts'
+import type { RouteServices } from './services.ts'
 import { tableHazards } from './table-rules.ts'
 
 /** This node's part of a route. The counts are those since the node started. */

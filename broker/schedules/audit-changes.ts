@@ -1,8 +1,13 @@
 /** Audit records for changes to schedules and delayed records. */
+import type {
+  CancelDelayedRecordsRequest,
+  CancelDelayedRecordsResponse,
+  ChangeScheduleRequest,
+  CreateScheduleRequest,
+} from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { isoOf } from '../../protocol/text/times.ts'
 import type { ChangeDescriber } from '../access/audit/audited.ts'
-import type { CancelDelayedRecordsRequest, CancelDelayedRecordsResponse } from './delayed-requests.ts'
-import type { ScheduleChange } from './recurring.ts'
+import { CHANGE_KINDS } from './operations/schedules.ts'
 
 /** Audits the cancellation of delayed records. If the filter has a record key, the key is not recorded, because it is user data. */
 export const DELAYED_CANCELLATION: ChangeDescriber<CancelDelayedRecordsRequest, CancelDelayedRecordsResponse> = {
@@ -25,12 +30,18 @@ function selectionOf({ ids, filter = {}, all }: CancelDelayedRecordsRequest): st
   ].join(', ')
 }
 
-/** Audits a change to a schedule. The key, value and headers of the scheduled record are never recorded. */
-export const SCHEDULE_CHANGE: ChangeDescriber<ScheduleChange, unknown> = {
-  requested(change) {
-    const { kind: action, name } = change
-    if (change.kind !== 'create') return { action, type: 'schedule', name }
-    const { topic, cron, zone } = change.definition
-    return { action: change.replace === true ? 'alter' : action, type: 'schedule', name, details: `${cron} (${zone || 'UTC'}) to ${topic}` }
+/** The key, value and headers of the scheduled record are never recorded. */
+export const SCHEDULE_CREATION: ChangeDescriber<CreateScheduleRequest, unknown> = {
+  requested({ schedule, replace }) {
+    if (schedule === undefined) return undefined
+    const { name, topic, cron, zone } = schedule
+    return { action: replace ? 'alter' : 'create', type: 'schedule', name, details: `${cron} (${zone || 'UTC'}) to ${topic}` }
+  },
+}
+
+export const SCHEDULE_CHANGE: ChangeDescriber<ChangeScheduleRequest, unknown> = {
+  requested({ name, action }) {
+    const kind = CHANGE_KINDS.get(action)
+    return kind && { action: kind, type: 'schedule', name }
   },
 }

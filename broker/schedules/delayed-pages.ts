@@ -1,6 +1,7 @@
 /** Builds pages of delayed records within their limits, and merges the pages of several shards. Pure. */
+import type { ListDelayedRecordsResponse, PendingRecord } from '../../protocol/gen/tidemark/v1/schedules.ts'
+import type { Sent } from '../records/method.ts'
 import { compareIds, parseId } from './delayed-id.ts'
-import type { ListDelayedRecordsResponse, PendingRecord } from './delayed-requests.ts'
 
 const PAGE_BYTES_MAX = 1024 * 1024
 
@@ -12,7 +13,7 @@ const RECORD_OVERHEAD_BYTES = 96
 const HEADER_OVERHEAD_BYTES = 16
 
 export class PageBuilder {
-  readonly records: PendingRecord[] = []
+  readonly records: Sent<PendingRecord>[] = []
   readonly #limit: number
   #bytes = 0
 
@@ -21,7 +22,7 @@ export class PageBuilder {
   }
 
   /** Adds a record to the page, or returns false if the page is full. The first record is added regardless of its size. */
-  add(pending: PendingRecord): boolean {
+  add(pending: Sent<PendingRecord>): boolean {
     const { key, value, headers = [] } = pending.record ?? {}
     this.#bytes += RECORD_OVERHEAD_BYTES + (key?.length ?? 0) + (value?.length ?? 0)
     for (const header of headers) this.#bytes += HEADER_OVERHEAD_BYTES + Buffer.byteLength(header.name) + (header.value?.length ?? 0)
@@ -31,7 +32,7 @@ export class PageBuilder {
   }
 
   /** Returns the page with a cursor after its last record, for use when more records follow. */
-  truncated(): ListDelayedRecordsResponse {
+  truncated(): Sent<ListDelayedRecordsResponse> {
     return { records: this.records, nextCursor: this.records.at(-1)?.id ?? '' }
   }
 }
@@ -40,7 +41,7 @@ export class PageBuilder {
  * Merges one page from each shard into a single sorted page. The result ends at the earliest cursor that any shard returned, because that
  * shard's next record may sort before the other shards' later records.
  */
-export function mergePages(pages: readonly ListDelayedRecordsResponse[], limit: number): ListDelayedRecordsResponse {
+export function mergePages(pages: Sent<ListDelayedRecordsResponse[]>, limit: number): Sent<ListDelayedRecordsResponse> {
   const cursors = pages.map(({ nextCursor }) => nextCursor).filter((cursor) => cursor !== '')
   const [nextCursor = ''] = cursors.sort((a, b) => compareIds(parseId(a), parseId(b)))
   const end = nextCursor === '' ? undefined : parseId(nextCursor)

@@ -44,16 +44,6 @@ export interface Schedule extends ScheduleDefinition {
   readonly owner: ScheduleOwner | undefined
 }
 
-/** A schedule as it is returned to clients and other nodes. */
-export interface ScheduleDescription extends Omit<Schedule, 'changeId' | 'owner'> {
-  /** The owner's principal. Empty if there is no owner. */
-  readonly owner: string
-  /** The reason why runs are blocked, such as a missing permission of the owner. Empty if runs are allowed. */
-  readonly blocked: string
-  /** True if the key, value and headers are omitted because the caller may not read the topic. */
-  readonly isRecordHidden: boolean
-}
-
 export type ScheduleChange =
   | { readonly kind: 'create'; readonly name: string; readonly definition: ScheduleDefinition; readonly replace?: boolean }
   | { readonly kind: 'pause' | 'resume' | 'delete' | 'adopt'; readonly name: string }

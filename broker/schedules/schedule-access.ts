@@ -5,20 +5,16 @@
 
 import { accessKey } from '../../controller/metadata/access.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { Schedule as ScheduleMessage } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import type { Access } from '../access/access.ts'
 import { credentialDigest } from '../access/forwarded-caller.ts'
 import { ownerAccess, ownerBlockOf } from '../access/owner-access.ts'
 import type { AccessServices } from '../access/services.ts'
 import { indirectRefusal } from '../access/topic-visibility.ts'
 import { invalidRequest } from '../limits/request-checks.ts'
-import {
-  belongsToAnother,
-  isSameOutput,
-  type Schedule,
-  type ScheduleChange,
-  type ScheduleDescription,
-  type ScheduleOwner,
-} from './recurring.ts'
+import type { Sent } from '../records/method.ts'
+import { belongsToAnother, isSameOutput, type Schedule, type ScheduleChange, type ScheduleOwner } from './recurring.ts'
+import { toScheduleMessage } from './schedule-records.ts'
 
 type Node = Pick<AccessServices, 'guard' | 'view'>
 
@@ -88,16 +84,13 @@ function ownerProblem(node: Node, { owner, topic }: Schedule): string | undefine
     : `its owner ${block.owner} may not write to topic ${topic}`
 }
 
-export function describeSchedule(node: Node, schedule: Schedule): ScheduleDescription {
-  const { changeId: _changeId, owner, ...described } = schedule
-  return { ...described, owner: owner?.principal ?? '', blocked: blockedReason(node, schedule) ?? '', isRecordHidden: false }
+export function describeSchedule(node: Node, schedule: Schedule): ScheduleMessage {
+  return { ...toScheduleMessage(schedule), owner: schedule.owner?.principal ?? '', blocked: blockedReason(node, schedule) ?? '' }
 }
 
 /** Removes key, value and headers unless the caller may read the topic. */
-export function redacted(access: Access, schedule: ScheduleDescription): ScheduleDescription {
-  return access.allows('read', 'topic', schedule.topic)
-    ? schedule
-    : { ...schedule, key: null, value: null, headers: [], isRecordHidden: true }
+export function redacted(access: Access, schedule: Sent<ScheduleMessage>): Sent<ScheduleMessage> {
+  return access.allows('read', 'topic', schedule.topic) ? schedule : { ...schedule, record: undefined, recordHidden: true }
 }
 
 function isRevoked({ guard, view }: Node, owner: ScheduleOwner): boolean {

@@ -18,7 +18,7 @@ import type { Schedule as ScheduleMessage } from '../../protocol/gen/tidemark/v1
 import { fromRecordMessage, toRecordMessage } from '../../protocol/records/record-message.ts'
 import type { EncodedRecord } from '../coordinator/shard-log.ts'
 import type { Position } from './due-index.ts'
-import type { Schedule, ScheduleDescription } from './recurring.ts'
+import type { Schedule, ScheduleDefinition } from './recurring.ts'
 import type { WaitingRecord } from './waiting-record.ts'
 
 const MOVE_KEY_BYTES = 8
@@ -26,9 +26,6 @@ const WAITING_KEY_BYTES = 16
 
 /** The prefix of schedule keys. Read as an offset it is impossibly large, so it cannot collide with the other keys. */
 const SCHEDULE_PREFIX = Buffer.alloc(8, 0xff)
-
-/** Empty values for the fields of a `ScheduleDescription` that are computed for each response instead of being stored. */
-export const NO_STATUS = { owner: '', blocked: '', isRecordHidden: false } as const
 
 /** A batch of due records that is being written to a target partition, with the producer id and sequence that deduplicate it. */
 export interface Move {
@@ -66,7 +63,7 @@ export function encodeSchedule(name: string, schedule: Schedule | undefined): En
   const key = Buffer.concat([SCHEDULE_PREFIX, Buffer.from(name)])
   if (schedule === undefined) return { key, value: null }
   const { changeId, owner } = schedule
-  const message = toScheduleMessage({ ...schedule, ...NO_STATUS })
+  const message = toScheduleMessage(schedule)
   return { key, value: asBuffer(ScheduleValue.encode({ schedule: message, changeId, owner }).finish()) }
 }
 
@@ -108,27 +105,20 @@ export function decodeMove(value: Buffer): Move {
 export function decodeSchedule(value: Buffer): Schedule {
   const { schedule, changeId, owner } = decoded(() => ScheduleValue.decode(value))
   if (schedule === undefined) throw corruptEntry('the entry contains no schedule')
-  const { blocked: _blocked, isRecordHidden: _hidden, ...stored } = fromScheduleMessage(schedule)
-  return { ...stored, changeId, owner }
+  const { paused: isPaused, nextMs, lastMs } = schedule
+  return { ...definitionOf(schedule), isPaused, nextMs, lastMs, changeId, owner }
 }
 
-export function toScheduleMessage(schedule: ScheduleDescription): ScheduleMessage {
-  const { name, topic, partition, cron, zone, isPaused: paused, nextMs, lastMs, owner, blocked, isRecordHidden: recordHidden } = schedule
-  const record = recordHidden ? undefined : toRecordMessage({ ...schedule, timestampMs: 0 })
-  return { name, topic, partition, cron, zone, paused, nextMs, lastMs, record, owner, blocked, recordHidden }
+/** Leaves the fields empty that are computed for each response instead of being stored. */
+export function toScheduleMessage(schedule: Schedule): ScheduleMessage {
+  const { name, topic, partition, cron, zone, isPaused: paused, nextMs, lastMs } = schedule
+  const record = toRecordMessage({ ...schedule, timestampMs: 0 })
+  return { name, topic, partition, cron, zone, paused, nextMs, lastMs, record, owner: '', blocked: '', recordHidden: false }
 }
 
-export function fromScheduleMessage({
-  record,
-  paused,
-  recordHidden,
-  partition,
-  nextMs,
-  lastMs,
-  ...schedule
-}: ScheduleMessage): ScheduleDescription {
+export function definitionOf({ name, topic, partition, record, cron, zone }: ScheduleMessage): ScheduleDefinition {
   const { key, value, headers } = fromRecordMessage(record)
-  return { ...schedule, partition, nextMs, lastMs, key, value, headers, isPaused: paused, isRecordHidden: recordHidden }
+  return { name, topic, partition, key, value, headers, cron, zone }
 }
 
 function decoded<Message>(decode: () => Message): Message {

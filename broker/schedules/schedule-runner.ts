@@ -6,6 +6,7 @@
  * that were missed.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { Schedule as ScheduleMessage } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { nextTurn } from '../../runtime/turns.ts'
 import type { Access } from '../access/access.ts'
 import type { AccessServices } from '../access/services.ts'
@@ -14,15 +15,7 @@ import { LastingError } from '../limits/lasting-error.ts'
 import { Alarm } from './alarm.ts'
 import { ambiguityOf } from './cron-ambiguity.ts'
 import { nextRun } from './cron.ts'
-import {
-  afterChange,
-  afterRun,
-  recordOf,
-  type Schedule,
-  type ScheduleChange,
-  type ScheduleDescription,
-  type ScheduleStep,
-} from './recurring.ts'
+import { afterChange, afterRun, recordOf, type Schedule, type ScheduleChange, type ScheduleStep } from './recurring.ts'
 import { authorizeChange, authorizeRun, blockedReason, checkTakeover, describeSchedule, ownerFor } from './schedule-access.ts'
 import { encodeSchedule } from './schedule-records.ts'
 import type { WaitingRecord } from './waiting-record.ts'
@@ -107,7 +100,7 @@ export class ScheduleRunner {
   }
 
   /** Describes the schedules of this partition. Throws while the log is being replayed, and after the shard is closed. */
-  list(): Iterable<ScheduleDescription> {
+  list(): Iterable<ScheduleMessage> {
     this.#host.checkActive()
     return this.#schedules.values().map((schedule) => describeSchedule(this.#broker, schedule))
   }
@@ -123,7 +116,7 @@ export class ScheduleRunner {
   }
 
   /** Authorizes and applies a change. Resolves once it is committed, with the updated schedule, or with undefined if it was deleted. */
-  async change(change: ScheduleChange, access: Access): Promise<ScheduleDescription | undefined> {
+  async change(change: ScheduleChange, access: Access): Promise<ScheduleMessage | undefined> {
     this.#host.checkActive()
     const current = this.#schedules.get(change.name)
     authorizeChange(access, change, current)

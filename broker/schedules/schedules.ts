@@ -4,7 +4,13 @@
  * to the shards, and opens and closes the local ones.
  */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
-import { BatchBuilder, type ProducerStamp } from '../../protocol/records/batch-builder.ts'
+import type {
+  ChangeScheduleResponse,
+  DelayRecordsRequest,
+  DelayRecordsResponse,
+  Schedule,
+} from '../../protocol/gen/tidemark/v1/schedules.ts'
+import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type DelayedJobRequest, type DelayedJobResponse } from '../../protocol/gen/tidemark/v1/job_retries.ts'
 import { SCHEDULED_TOPIC } from '../../protocol/naming/internal-topics.ts'
@@ -13,39 +19,16 @@ import { type FailShard, Leadership, type OpenedShard } from '../coordinator/lea
 import { ByteBudget } from '../limits/backpressure.ts'
 import type { NodeServices } from '../membership/services.ts'
 import type { Partition } from '../partitions/partition.ts'
-import type { Router } from '../records/router.ts'
-import { type Caller, type RetriedCall, THIS_NODE } from '../records/router.ts'
-import type {
-  CancelDelayedRecordsRequest,
-  CancelDelayedRecordsResponse,
-  CountDelayedRecordsRequest,
-  CountDelayedRecordsResponse,
-  ListDelayedRecordsRequest,
-  ListDelayedRecordsResponse,
-} from './delayed-requests.ts'
+import type { MethodName, RequestOf, ResponseOf, Sent } from '../records/method.ts'
+import { type Caller, type CallOptions, type Router, THIS_NODE } from '../records/router.ts'
 import type { DelayStatus } from './dispatcher.ts'
-import type { ScheduleChange, ScheduleDescription } from './recurring.ts'
-import { authorizeChange } from './schedule-access.ts'
+import type { ScheduleChange } from './recurring.ts'
+import { authorizeChange, redacted } from './schedule-access.ts'
 import type { ScheduleStatus } from './schedule-runner.ts'
-import type { ScheduleShardDeps } from './schedule-shard.ts'
-import { ScheduleShard, type TimedRecord } from './schedule-shard.ts'
+import { ScheduleShard, type ScheduleShardDeps, type TimedRecord } from './schedule-shard.ts'
 import { findJobInShard, listInShard } from './shard-queries.ts'
 
-export type SchedulesDeps = { readonly router: Router<RemoteSchedules> } & Pick<NodeServices, 'config' | 'controller' | 'failingTasks'> &
-  ScheduleShardDeps
-
-/** The schedule and delayed record operations of another node. */
-export interface RemoteSchedules {
-  /** Stores delayed records, and resolves with their due times. */
-  delayRecords(request: DelayRequest): Promise<number[]>
-  countDelayedRecords(request: CountDelayedRecordsRequest): Promise<CountDelayedRecordsResponse>
-  listDelayedRecords(request: ListDelayedRecordsRequest): Promise<ListDelayedRecordsResponse>
-  cancelDelayedRecords(request: CancelDelayedRecordsRequest): Promise<CancelDelayedRecordsResponse>
-  findDelayedJob(request: DelayedJobRequest): Promise<DelayedJobResponse>
-  changeSchedule(change: ScheduleChange): Promise<ScheduleDescription | undefined>
-  /** The schedules that the node coordinates. */
-  listSchedules(): Promise<readonly ScheduleDescription[]>
-}
+export type SchedulesDeps = { readonly router: Router } & Pick<NodeServices, 'config' | 'controller' | 'failingTasks'> & ScheduleShardDeps
 
 /** The partition count of `__scheduled`, which is created on first use and never resized. Topics are distributed over its partitions. */
 const PARTITIONS = 8
@@ -60,18 +43,10 @@ const PENDING_PAGE_RECORDS = 200
 /** The memory overhead of a decoded record or header. */
 const OBJECT_BYTES = 256
 
-/** A request to store delayed records for one topic. */
-export interface DelayRequest {
-  readonly topic: string
-  readonly topicId: string
-  /** The producer id and sequence number that deduplicate retries. If undefined, retries are not deduplicated. */
-  readonly producer: ProducerStamp | undefined
-  readonly records: readonly TimedRecord[]
-}
+type ChangeMethod = 'Schedules/CreateSchedule' | 'Schedules/ChangeSchedule'
 
-export interface ShardCall<Result> extends Pick<RetriedCall<Result>, 'kind' | 'permissions' | 'onIndeterminate'> {
-  local(shard: ScheduleShard): Result | Promise<Result>
-  remote(node: RemoteSchedules): Promise<Result>
+export interface ShardCall<Name extends MethodName> extends Omit<CallOptions<Name>, 'local'> {
+  local(shard: ScheduleShard): Sent<ResponseOf<Name>> | Promise<Sent<ResponseOf<Name>>>
 }
 
 export class Schedules {
@@ -147,43 +122,45 @@ export class Schedules {
 
   /**
    * Stores delayed records on the leader of their shard, which may be this node. Resolves with their due times once they are committed.
-   * Rejects with `BUSY` while too many bytes of delayed records are in flight.
+   * `records` are those of the request, with the times that this node has computed. Rejects with `BUSY` while too many are in flight.
    */
-  async store(request: DelayRequest, caller: Caller): Promise<number[]> {
+  async store(caller: Caller, request: DelayRecordsRequest, records: readonly TimedRecord[]): Promise<Sent<DelayRecordsResponse>> {
     const budget = caller.isForwarded === true ? this.#forwardedBudget : this.#clientBudget
-    const bytes = memoryOf(request.records)
+    const bytes = memoryOf(records)
     if (!budget.fits(bytes)) throw budget.refuse(bytes)
     budget.take(bytes)
     try {
       await this.#leadership.ensureTopic()
-      return await this.atShard(caller, this.#shardFor(request.topic), {
-        kind: 'write',
+      return await this.atShard(caller, this.#shardFor(request.topic), 'Schedules/DelayRecords', withDueTimes(request, records), {
         permissions: [['write', 'topic', request.topic]],
-        local: (shard) => this.#storeIn(shard, request),
-        remote: (node) => node.delayRecords(request),
+        local: async (shard) => ({ dueMs: await this.#storeIn(shard, request, records) }),
       })
     } finally {
       budget.release(bytes)
     }
   }
 
-  /** Applies a change on the leader of the schedule's shard. Resolves with the updated schedule, or with undefined if it was deleted. */
-  async change(change: ScheduleChange, caller: Caller): Promise<ScheduleDescription | undefined> {
+  /** Applies the change that `request` asks for, on the leader of the schedule's shard. */
+  async change(
+    caller: Caller,
+    change: ScheduleChange,
+    name: ChangeMethod,
+    request: RequestOf<ChangeMethod>,
+  ): Promise<Sent<ChangeScheduleResponse>> {
     await (change.kind === 'create' ? this.#leadership.ensureTopic() : this.shardCount())
     const partition = this.topic.partitionOf(change.name)?.number
     if (partition === undefined) {
       authorizeChange(caller.access, change, undefined)
       throw new TidemarkError('UNKNOWN_SCHEDULE', 'there are no schedules yet', { outcome: 'failed' })
     }
-    return this.atShard(caller, partition, {
-      kind: 'write',
-      local: (shard) => shard.recurring.change(change, caller.access),
-      remote: (node) => node.changeSchedule(change),
+    const { schedule } = await this.atShard(caller, partition, name, request, {
+      local: async (shard) => ({ schedule: await shard.recurring.change(change, caller.access) }),
     })
+    return { schedule: schedule && redacted(caller.access, schedule) }
   }
 
   /** Lists schedules without checking permissions. With `isLocalOnly`, lists only those in the shards that this node leads. */
-  async list(isLocalOnly: boolean): Promise<readonly ScheduleDescription[]> {
+  async list(isLocalOnly: boolean): Promise<Sent<Schedule[]>> {
     const { router } = this.#broker
     if (!isLocalOnly) return router.retry(THIS_NODE, router.failoverMs, () => this.#listAll())
     await this.#catchUp()
@@ -194,10 +171,9 @@ export class Schedules {
   async firstPending({ name: topic, topicId }: Pick<TopicMetadata, 'name' | 'topicId'>, dueFromMs: number, dueBeforeMs: number) {
     if ((await this.shardCount()) === 0) return { records: [], hasMore: false }
     const [shard, filter] = [this.#shardFor(topic), { dueFromMs, dueBeforeMs }]
-    const page = await this.atShard(THIS_NODE, shard, {
-      kind: 'read',
+    const request = { topic, shard, filter, cursor: '', limit: PENDING_PAGE_RECORDS }
+    const page = await this.atShard(THIS_NODE, shard, 'Schedules/ListDelayedRecords', request, {
       local: (localShard) => listInShard(localShard, { shard, topicId, filter, cursor: undefined }, PENDING_PAGE_RECORDS),
-      remote: (node) => node.listDelayedRecords({ topic, shard, filter, cursor: '', limit: PENDING_PAGE_RECORDS }),
     })
     const records = page.records.map(({ dueMs, record }) => ({
       dueMs,
@@ -209,11 +185,11 @@ export class Schedules {
   /** Finds the record of a delayed job, and delivers it early if requested. It checks no permission. */
   async findJob(request: DelayedJobRequest, caller: Caller = THIS_NODE): Promise<DelayedJobResponse> {
     if ((await this.shardCount()) === 0) return { isFound: false, duplicates: [] }
-    return this.atShard(caller, this.#shardFor(request.topic), {
+    const found = await this.atShard(caller, this.#shardFor(request.topic), 'QueueCoordinator/FindDelayedJob', request, {
       kind: 'idempotent',
       local: (shard) => findJobInShard(shard, request),
-      remote: (node) => node.findDelayedJob(request),
     })
+    return { ...found, duplicates: [...found.duplicates] }
   }
 
   /** The number of partitions of `__scheduled`. It is 0 only if the controller confirms that the topic does not exist. */
@@ -225,18 +201,29 @@ export class Schedules {
   /**
    * Runs `call` on the leader of a partition of `__scheduled`. Retries during a failover, and while the leader is loading the partition.
    */
-  atShard<Result>(caller: Caller, partition: number, call: ShardCall<Result>): Promise<Result> {
+  atShard<Name extends MethodName>(
+    caller: Caller,
+    partition: number,
+    name: Name,
+    request: Sent<RequestOf<Name>>,
+    call: ShardCall<Name>,
+  ): Promise<Sent<ResponseOf<Name>>> {
     const { router } = this.#broker
-    const local = (): Result | Promise<Result> => call.local(this.#shardOf(partition))
-    const routed = { ...call, local, timeoutMs: FORWARD_TIMEOUT_MS, retryMs: router.failoverMs }
-    return router.toLeader(caller, { topic: SCHEDULED_TOPIC, partition }, routed)
+    const local = () => call.local(this.#shardOf(partition))
+    const options = { ...call, local, timeoutMs: FORWARD_TIMEOUT_MS, retryMs: router.failoverMs }
+    return router.callLeader(caller, { topic: SCHEDULED_TOPIC, partition }, name, request, options)
   }
 
   close(reason: TidemarkError): void {
     this.#leadership.close(reason)
   }
 
-  async #storeIn(shard: ScheduleShard, { records, producer }: DelayRequest): Promise<number[]> {
+  async #storeIn(
+    shard: ScheduleShard,
+    { producerId, baseSequence }: DelayRecordsRequest,
+    records: readonly TimedRecord[],
+  ): Promise<number[]> {
+    const producer = producerId === undefined ? undefined : { id: producerId, epoch: 0, baseSequence }
     try {
       return await shard.store(records, producer)
     } catch (error) {
@@ -247,7 +234,7 @@ export class Schedules {
     }
   }
 
-  #listLocal(): readonly ScheduleDescription[] {
+  #listLocal(): Sent<Schedule[]> {
     const { nodeId } = this.#broker.config
     const partitions = this.topic.metadata?.partitions ?? []
     return partitions.flatMap(({ leader }, number) => (leader === nodeId ? [...this.#shardOf(number).recurring.list()] : []))
@@ -257,21 +244,16 @@ export class Schedules {
    * Lists the schedules of the whole cluster, by asking each node for the partitions that it leads. The combined result is complete only if
    * no leader changed between the first request and the last response, so this throws a retriable error otherwise.
    */
-  async #listAll(): Promise<readonly ScheduleDescription[]> {
+  async #listAll(): Promise<Sent<Schedule[]>> {
     const { router } = this.#broker
     const epochs = (): string | undefined =>
       this.topic.metadata?.partitions.map(({ leader, leaderEpoch }) => `${leader}/${leaderEpoch}`).join()
     const before = epochs()
-    const listAt = (nodeId: number): Promise<readonly ScheduleDescription[]> =>
-      router.toNode(THIS_NODE, nodeId, {
-        kind: 'read',
-        timeoutMs: FORWARD_TIMEOUT_MS,
-        local: () => this.#listLocal(),
-        remote: (node) => node.listSchedules(),
-      })
+    const options = { timeoutMs: FORWARD_TIMEOUT_MS, local: () => ({ schedules: this.#listLocal() }) }
+    const listAt = (nodeId: number) => router.callNode(THIS_NODE, nodeId, 'Schedules/ListSchedules', {}, options)
     const lists = await Promise.all(router.leadersOf(SCHEDULED_TOPIC).map(listAt))
     await this.#catchUp()
-    if (epochs() === before) return lists.flat()
+    if (epochs() === before) return lists.flatMap(({ schedules }) => schedules)
     throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', `a leader of ${SCHEDULED_TOPIC} changed while the schedules were listed`)
   }
 
@@ -305,6 +287,17 @@ export class Schedules {
     })
     return { shard, loaded }
   }
+}
+
+/** Replaces the delays by times, so that the leader does not count them from a later moment. */
+function withDueTimes(request: DelayRecordsRequest, timed: readonly TimedRecord[]): Sent<DelayRecordsRequest> {
+  const records = timed.map(({ partition, dueMs, delayStartMs }, at) => ({
+    record: request.records[at]?.record,
+    partition,
+    due: { $case: 'deliverAtMs', value: dueMs } as const,
+    originalDelayMs: delayStartMs === undefined ? undefined : dueMs - delayStartMs,
+  }))
+  return { ...request, records }
 }
 
 /**

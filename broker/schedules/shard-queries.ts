@@ -1,11 +1,17 @@
 /** Lists and cancels the delayed records of one topic in a shard that this node leads. */
 import type { DelayedDuplicate, DelayedJobRequest, DelayedJobResponse, DuplicateQuery } from '../../protocol/gen/tidemark/v1/job_retries.ts'
+import type {
+  CancelDelayedRecordsResponse,
+  DelayedRecordFilter,
+  ListDelayedRecordsResponse,
+  PendingRecord,
+} from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { tokenOf, validJobHeaders } from '../../protocol/jobs/job-headers.ts'
 import { timeOfToken } from '../../protocol/jobs/job-ids.ts'
 import { toRecordMessage } from '../../protocol/records/record-message.ts'
+import type { Sent } from '../records/method.ts'
 import { type DelayedId, formatId, positionIn } from './delayed-id.ts'
 import { PageBuilder } from './delayed-pages.ts'
-import type { CancelDelayedRecordsResponse, DelayedRecordFilter, ListDelayedRecordsResponse, PendingRecord } from './delayed-requests.ts'
 import { comparePositions, type IndexRange, type Position } from './due-index.ts'
 import { type DueRecord, readAll } from './partition-mover.ts'
 import { BATCH_RECORDS, type ScheduleShard } from './schedule-shard.ts'
@@ -22,9 +28,7 @@ export interface ShardQuery {
   readonly cursor: DelayedId | undefined
 }
 
-export type ShardCancellation = Omit<CancelDelayedRecordsResponse, 'lowerBound'>
-
-export async function listInShard(shard: ScheduleShard, query: ShardQuery, limit: number): Promise<ListDelayedRecordsResponse> {
+export async function listInShard(shard: ScheduleShard, query: ShardQuery, limit: number): Promise<Sent<ListDelayedRecordsResponse>> {
   const { positions, nextCursor } = findCandidates(shard, query, limit)
   const page = new PageBuilder(limit)
   for await (const record of readMatching(shard, positions, query.filter.key))
@@ -38,14 +42,14 @@ export async function cancelInShard(
   query: ShardQuery & { readonly endOffset: number },
   ids: readonly Position[],
   isDryRun: boolean,
-): Promise<ShardCancellation> {
+): Promise<CancelDelayedRecordsResponse> {
   const { positions, nextCursor } = ids.length > 0 ? { positions: ids, nextCursor: '' } : await findMatching(shard, query)
   // There must be no `await` between this check and `cancel`, because a record's delivery could start in between.
   const pending = shard.checkActive()
   const selected = positions.filter((position) => position.offset < query.endOffset && pending.has(position, query.topicId))
   const cancellable = selected.filter((position) => !pending.isMoving(position))
   if (!isDryRun) await shard.cancel(cancellable)
-  return { cancelled: cancellable.length, delivering: selected.length - cancellable.length, nextCursor }
+  return { cancelled: cancellable.length, delivering: selected.length - cancellable.length, nextCursor, lowerBound: false }
 }
 
 /** Finds the record of a delayed job among those that are due at the time in its token. */

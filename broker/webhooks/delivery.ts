@@ -6,6 +6,7 @@
  */
 import type { StoredSubscription } from '../../controller/metadata/webhooks.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { PushAttempt, PushProgress } from '../../protocol/gen/tidemark/v1/push.ts'
 import type { Access } from '../access/access.ts'
 import { accessOfOwner, isOwnerDeleted } from '../access/owner-access.ts'
 import { groupConfigOf, setPaused } from '../groups/group-config.ts'
@@ -23,7 +24,7 @@ import { retryAfterMs, retryDelayMs } from './backoff.ts'
 import { BLOCKED_BACKOFF_MS, BlockedPartitions } from './blocked-partitions.ts'
 import { CircuitBreaker, type RequestKind } from './circuit-breaker.ts'
 import type { Endpoint, PostResult } from './endpoint.ts'
-import type { WebhookAttempt, WebhookHistory } from './history.ts'
+import type { WebhookHistory } from './history.ts'
 import { LeaseKeeper, leaseDurationMs } from './lease-keeper.ts'
 import { messageOf, TRUNCATED_HEADER } from './message.ts'
 import { ownerProblem } from './permissions.ts'
@@ -72,23 +73,6 @@ const GONE = 410
 const THROTTLING: ReadonlySet<number> = new Set([429, 503])
 
 const PURPOSE = 'push subscriptions'
-
-/** The delivery statistics of one webhook on one node. The field names match the gRPC message `PushProgress`. */
-export interface WebhookProgress {
-  readonly nodeId: number
-  readonly delivered: number
-  readonly failed: number
-  readonly passedOver: number
-  /** The number of records that exhausted their attempts and were dead-lettered. */
-  readonly givenUp: number
-  readonly underWay: number
-  /** The error that keeps this node from leasing records. Empty if there is none. */
-  readonly trouble: string
-  /** End of the current backoff from a failing endpoint, in milliseconds since 1970; 0 if there is none. */
-  readonly heldUntilMs: number
-  /** The most recent requests, newest first. */
-  readonly attempts: readonly WebhookAttempt[]
-}
 
 export interface DeliveryOptions {
   readonly webhook: StoredSubscription
@@ -168,7 +152,7 @@ export class Delivery {
     this.#running = this.#run()
   }
 
-  get progress(): WebhookProgress {
+  get progress(): PushProgress {
     const { clock } = this.#broker.runtime
     const backoffMs = Math.ceil(this.#breaker.backoffMs(clock.monotonic()))
     return {
@@ -445,7 +429,7 @@ export class Delivery {
     }
   }
 
-  #recordAttempt(attempt: WebhookAttempt): void {
+  #recordAttempt(attempt: PushAttempt): void {
     this.#history.add(attempt)
     if (attempt.problem === '') return
     const { topic, name } = this.webhook

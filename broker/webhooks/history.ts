@@ -1,25 +1,11 @@
 /** The counters and recent requests of one webhook on one node, for status output and metrics. */
+import type { PushAttempt } from '../../protocol/gen/tidemark/v1/push.ts'
 
 /** The number of recent requests that are kept. */
 const ATTEMPTS_MAX = 20
 
-/** The result of one webhook request. */
-export interface WebhookAttempt {
-  /** When the request was sent, in milliseconds since 1970. */
-  readonly timeMs: number
-  readonly partition: number
-  readonly offset: number
-  /** The attempt number for this record, starting at 1. */
-  readonly attempt: number
-  /** The HTTP status. 0 if there was no response. */
-  readonly status: number
-  readonly tookMs: number
-  /** The reason for the failure. Empty if the request succeeded. */
-  readonly problem: string
-}
-
 export class WebhookHistory {
-  readonly #attempts: WebhookAttempt[] = []
+  readonly #attempts: PushAttempt[] = []
   delivered = 0
   failed = 0
   deadLettered = 0
@@ -29,11 +15,11 @@ export class WebhookHistory {
   isGone = false
 
   /** The most recent requests, newest first. */
-  get attempts(): readonly WebhookAttempt[] {
+  get attempts(): PushAttempt[] {
     return this.#attempts.toReversed()
   }
 
-  add(attempt: WebhookAttempt): void {
+  add(attempt: PushAttempt): void {
     if (attempt.problem === '') this.delivered++
     else this.failed++
     this.#attempts.push(attempt)

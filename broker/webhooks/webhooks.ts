@@ -5,12 +5,12 @@
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { StoredSubscription } from '../../controller/metadata/webhooks.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { PushAttempt, PushProgress } from '../../protocol/gen/tidemark/v1/push.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
-import type { DeliveryDeps } from './delivery.ts'
-import { Delivery, type WebhookProgress } from './delivery.ts'
+import { Delivery, type DeliveryDeps } from './delivery.ts'
 import { Destinations } from './destinations.ts'
 import { Endpoint } from './endpoint.ts'
-import { type WebhookAttempt, WebhookHistory } from './history.ts'
+import { WebhookHistory } from './history.ts'
 import { testMessage } from './message.ts'
 import { blockedReason } from './permissions.ts'
 
@@ -21,7 +21,7 @@ export interface NamedProgress {
   /** The name of the webhook. */
   readonly name: string
   readonly topic: string
-  readonly progress: WebhookProgress
+  readonly progress: PushProgress
 }
 
 /** The state of a webhook as this node sees it. */
@@ -93,7 +93,7 @@ export class Webhooks {
   }
 
   /** Sends a test request without a record. */
-  async test(webhook: StoredSubscription): Promise<WebhookAttempt> {
+  async test(webhook: StoredSubscription): Promise<PushAttempt> {
     const endpoint = this.#endpointOf(webhook)
     const timeMs = this.#broker.time.now()
     const { retryAfter: _, ...result } = await endpoint.post(testMessage(webhook, timeMs))

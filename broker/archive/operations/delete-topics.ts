@@ -6,12 +6,13 @@ import type { MetadataImage, TopicMetadata } from '../../../controller/metadata/
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import type { DeleteTopicsRequest, TopicResults } from '../../../controller/requests/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { SealedPartition, SealPartitionsRequest, SealPartitionsResponse } from '../../../protocol/gen/tidemark/v1/archive_reports.ts'
 import { cancelled, untilAborted, withRetries } from '../../../protocol/retry.ts'
 import { linkAbort } from '../../../runtime/abort.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import { type Router, THIS_NODE } from '../../records/router.ts'
-import type { ProducerEpoch } from '../../transactions/markers.ts'
+import type { Sent } from '../../records/method.ts'
+import { THIS_NODE } from '../../records/router.ts'
 import { abortTransaction } from '../../transactions/operations/admin.ts'
 import type { Archive } from '../archive.ts'
 import type { ArchiveDeps } from '../services.ts'
@@ -21,29 +22,7 @@ const WAIT_MS = 8000
 
 const BACKOFF_MAX_MS = 250
 
-/** `archive_reports.proto` describes the fields of these messages. */
-export interface SealPartitionsRequest {
-  readonly topicId: string
-  readonly partitions: number[]
-}
-
-export interface SealPartitionsResponse {
-  readonly partitions: SealedPartition[]
-}
-
-interface SealedPartition {
-  readonly partition: number
-  readonly leaderEpoch: number
-  readonly complete: boolean
-  readonly transactions: ProducerEpoch[]
-}
-
-export interface RemoteSeals {
-  sealPartitions(request: SealPartitionsRequest): Promise<SealPartitionsResponse>
-}
-
-type DeleteDeps = { readonly router: Router<RemoteSeals>; readonly archive: Archive } & Omit<ArchiveDeps, 'router'> &
-  Parameters<typeof abortTransaction>[1]
+type DeleteDeps = { readonly archive: Archive } & ArchiveDeps & Parameters<typeof abortTransaction>[1]
 
 interface Upload {
   readonly name: string
@@ -131,12 +110,7 @@ async function sealTopic(context: RequestContext, broker: DeleteDeps, topicId: s
   const known = current()
   const byLeader = Map.groupBy(known.keys(), (partition) => known[partition]?.leader ?? -1)
   const calls = Array.from(byLeader, ([nodeId, partitions]) =>
-    router.toNode({ ...THIS_NODE, signal }, nodeId, {
-      kind: 'read',
-      timeoutMs: 2 * WAIT_MS,
-      local: () => sealPartitions(broker, { topicId, partitions }, signal),
-      remote: (node) => node.sealPartitions({ topicId, partitions }),
-    }),
+    router.callNode({ ...THIS_NODE, signal }, nodeId, 'ArchiveReports/SealPartitions', { topicId, partitions }, { timeoutMs: 2 * WAIT_MS }),
   )
   // The failure of one leader must not cancel the uploads of the others.
   await Promise.allSettled(calls)
@@ -149,7 +123,7 @@ async function sealTopic(context: RequestContext, broker: DeleteDeps, topicId: s
 }
 
 /** An open transaction keeps all later records out of the archive. A caller who may not abort transactions can only wait for its end. */
-async function abortBlocking(context: RequestContext, broker: DeleteDeps, sealed: readonly SealedPartition[]): Promise<void> {
+async function abortBlocking(context: RequestContext, broker: DeleteDeps, sealed: Sent<SealedPartition[]>): Promise<void> {
   const open = new Map(sealed.flatMap(({ transactions }) => transactions.map((one) => [one.producerId, one] as const)))
   if (open.size === 0 || !context.access.allows('alter', 'cluster', CLUSTER_NAME)) return
   await Promise.allSettled(open.values().map((transaction) => abortTransaction(context, broker, transaction)))

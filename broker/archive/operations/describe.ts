@@ -1,66 +1,37 @@
 /** Describes the archive: the committed states from the metadata, and the progress that only each leader knows. */
-import { type ArchiveState, archivedBelow, EMPTY_ARCHIVE } from '../../../controller/metadata/archives.ts'
+import { archivedBelow, EMPTY_ARCHIVE } from '../../../controller/metadata/archives.ts'
 import type { MetadataImage, NodeMetadata, TopicMetadata } from '../../../controller/metadata/image.ts'
 import { allBrokers, anyTopic } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type {
+  DescribeArchiveRequest,
+  DescribeArchiveResponse,
+  RestorePointStatus,
+  TopicArchiveStatus,
+} from '../../../protocol/gen/tidemark/v1/archive.ts'
+import type {
+  PartitionArchiveReport,
+  ReportArchiveRequest,
+  ReportArchiveResponse,
+} from '../../../protocol/gen/tidemark/v1/archive_reports.ts'
+import type { ErrorDetail } from '../../../protocol/gen/tidemark/v1/errors.ts'
+import { fromErrorDetail, toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
+import type { Sent } from '../../records/method.ts'
 import { type Router, THIS_NODE } from '../../records/router.ts'
 import type { Archive } from '../archive.ts'
 import { isCovered } from '../points/steps.ts'
-import {
-  isBehind,
-  type MetadataProgress,
-  type NodeProgress,
-  type PartitionProgress,
-  type PartitionReport,
-  type PointStatus,
-} from '../progress.ts'
-
-/** `DescribeArchiveResponse` in archive.proto describes the fields. */
-export interface ArchiveDescription {
-  readonly url: string
-  readonly clusterId: string
-  readonly topics: readonly TopicArchiveStatus[]
-  readonly metadata: MetadataProgress | undefined
-  readonly nodeErrors: readonly { readonly nodeId: number; readonly error: TidemarkError | undefined }[]
-  readonly enabled: boolean
-  readonly everyMs: number
-  readonly point: PointStatus | undefined
-}
-
-interface TopicArchiveStatus {
-  readonly name: string
-  readonly enabled: boolean
-  readonly partitions: readonly PartitionArchiveStatus[]
-}
-
-interface PartitionArchiveStatus
-  extends Pick<ArchiveState, 'startOffset' | 'endOffset' | 'localStartOffset' | 'sizeBytes' | 'borrowedBytes' | 'gaps'> {
-  readonly partition: number
-  readonly progress: PartitionProgress | undefined
-  readonly behind: boolean
-}
-
-export interface ReportRequest {
-  /** If empty, all topics. */
-  readonly topics: string[]
-  /** The node reports once it has this metadata version. */
-  readonly metadataVersion: number
-}
-
-export interface RemoteArchive {
-  reportArchive(request: ReportRequest): Promise<NodeProgress>
-}
+import { isBehind } from '../progress.ts'
 
 type DescribeDeps = Pick<PartitionServices, 'catchUp' | 'checkServing' | 'config' | 'view'> & {
   readonly archive: Archive
-  readonly router: Router<RemoteArchive>
+  readonly router: Router
 }
 
-interface NodeReport extends NodeProgress {
+interface NodeReport extends Sent<ReportArchiveResponse> {
   readonly nodeId: number
   /** Why the node has sent no report. */
   readonly failure?: TidemarkError
@@ -70,13 +41,13 @@ interface NodeReport extends NodeProgress {
 const METADATA_WAIT_MS = 500
 const REPORT_TIMEOUT_MS = 2000
 
-const EMPTY_REPORT: NodeProgress = { partitions: [], metadata: undefined, error: undefined }
+const EMPTY_REPORT: ReportArchiveResponse = { partitions: [], metadata: undefined, error: undefined, point: undefined, coverage: undefined }
 
 export async function describeArchive(
   { access }: RequestContext,
   broker: DescribeDeps,
-  request: { readonly topics: readonly string[] },
-): Promise<ArchiveDescription> {
+  request: DescribeArchiveRequest,
+): Promise<DescribeArchiveResponse> {
   broker.checkServing()
   const names = [...new Set(request.topics)]
   for (const name of names) access.check('describe', 'topic', name)
@@ -105,7 +76,7 @@ export async function describeArchive(
   }
 }
 
-function pointStatus(image: MetadataImage, reports: readonly NodeReport[], seesStore: boolean): PointStatus | undefined {
+function pointStatus(image: MetadataImage, reports: readonly NodeReport[], seesStore: boolean): RestorePointStatus | undefined {
   const point = reports.find((report) => report.point !== undefined)?.point
   if (point === undefined) return undefined
   const running = reports.filter(({ nodeId }) => image.nodes.get(nodeId)?.fenced === false)
@@ -113,7 +84,7 @@ function pointStatus(image: MetadataImage, reports: readonly NodeReport[], seesS
   return { ...(seesStore ? point : redacted(point)), pending }
 }
 
-export async function reportArchive(broker: DescribeDeps, request: ReportRequest): Promise<NodeProgress> {
+export async function reportArchive(broker: DescribeDeps, request: ReportArchiveRequest): Promise<ReportArchiveResponse> {
   const { config, archive, view } = broker
   broker.checkServing()
   await view.waitForVersion(request.metadataVersion - 1, { timeoutMs: METADATA_WAIT_MS })
@@ -128,14 +99,9 @@ export async function reportArchive(broker: DescribeDeps, request: ReportRequest
 function collectReports(broker: DescribeDeps, topics: string[]): Promise<NodeReport[]> {
   const { image } = broker.view
   const request = { topics, metadataVersion: image.version }
-  const reportOf = async ({ nodeId, fenced }: NodeMetadata): Promise<NodeProgress> => {
+  const reportOf = async ({ nodeId, fenced }: NodeMetadata): Promise<Sent<ReportArchiveResponse>> => {
     if (fenced && nodeId !== broker.config.nodeId) throw new TidemarkError('UNAVAILABLE', 'it is down')
-    return broker.router.toNode(THIS_NODE, nodeId, {
-      kind: 'read',
-      timeoutMs: REPORT_TIMEOUT_MS,
-      local: () => reportArchive(broker, request),
-      remote: (node) => node.reportArchive(request),
-    })
+    return broker.router.callNode(THIS_NODE, nodeId, 'ArchiveReports/ReportArchive', request, { timeoutMs: REPORT_TIMEOUT_MS })
   }
   const brokers = allBrokers(image).sort((a, b) => a.nodeId - b.nodeId)
   return Promise.all(
@@ -148,11 +114,11 @@ function collectReports(broker: DescribeDeps, topics: string[]): Promise<NodeRep
   )
 }
 
-function nodeError({ nodeId, failure, everyMs, error }: NodeReport, isEnabled: boolean): TidemarkError | undefined {
-  if (failure !== undefined) return new TidemarkError('UNAVAILABLE', `node ${nodeId} sent no report: ${failure.message}`)
+function nodeError({ nodeId, failure, everyMs, error }: NodeReport, isEnabled: boolean): ErrorDetail | undefined {
+  if (failure !== undefined) return toErrorDetail(new TidemarkError('UNAVAILABLE', `node ${nodeId} sent no report: ${failure.message}`))
   if (everyMs !== undefined || !isEnabled) return error
   const message = `node ${nodeId} has no archive.url, so the partitions that it leads are not archived; set it on every node`
-  return new TidemarkError('ARCHIVE_MISCONFIGURED', message)
+  return toErrorDetail(new TidemarkError('ARCHIVE_MISCONFIGURED', message))
 }
 
 function selectTopics({ topics }: MetadataImage, names: readonly string[]): TopicMetadata[] {
@@ -162,7 +128,7 @@ function selectTopics({ topics }: MetadataImage, names: readonly string[]): Topi
 
 function topicStatus(
   topic: TopicMetadata,
-  byLeader: ReadonlyMap<string, PartitionReport>,
+  byLeader: ReadonlyMap<string, PartitionArchiveReport>,
   everyMs: number,
   seesStore: boolean,
 ): TopicArchiveStatus {
@@ -187,11 +153,11 @@ function topicStatus(
 }
 
 /** Replaces the error message, which may name the bucket and the endpoint, with the generic text of its code. */
-function redacted<Progress extends Pick<PartitionProgress, 'error'>>(progress: Progress): Progress {
+function redacted<Progress extends { readonly error: ErrorDetail | undefined }>(progress: Progress): Progress {
   if (progress.error === undefined) return progress
-  return { ...progress, error: new TidemarkError(progress.error.code) }
+  return { ...progress, error: toErrorDetail(new TidemarkError(fromErrorDetail(progress.error).code)) }
 }
 
-function keyOf(nodeId: number, { topic, partition }: Pick<PartitionReport, 'topic' | 'partition'>): string {
+function keyOf(nodeId: number, { topic, partition }: Pick<PartitionArchiveReport, 'topic' | 'partition'>): string {
   return `${nodeId} ${partition} ${topic}`
 }

@@ -1,23 +1,15 @@
 /** Lists the clusters in a store, and the topics that can be restored from one of them. */
+import type { ListArchiveRequest, ListArchiveResponse } from '../../../protocol/gen/tidemark/v1/archive.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
-import type { ArchivedCluster } from '../catalog.ts'
 import { listPoints } from '../points/series.ts'
-import { type ArchiveOperationDeps, type ArchiveSource, beginOperation, findSource, openCatalog } from './source.ts'
-
-export interface ArchiveListing {
-  readonly clusters: ArchivedCluster[]
-  /** The cluster whose topics are listed. Empty if the request does not determine one. */
-  readonly clusterId: string
-  readonly topics: { readonly name: string; readonly topicId: string; readonly partitions: number; readonly deleted: boolean }[]
-  readonly points: { readonly timeMs: number; readonly requested: boolean }[]
-}
+import { type ArchiveOperationDeps, beginOperation, findSource, openCatalog } from './source.ts'
 
 export async function listArchive(
   context: RequestContext,
   broker: ArchiveOperationDeps,
-  request: { readonly source: ArchiveSource | undefined },
-): Promise<ArchiveListing> {
+  request: ListArchiveRequest,
+): Promise<ListArchiveResponse> {
   const services = await beginOperation(context, broker)
   const source = await findSource(services, request.source ?? {}, !request.source?.url, context.signal)
   const clusters = [...source.clusters]

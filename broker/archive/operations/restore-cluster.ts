@@ -16,6 +16,7 @@ import { imageToSnapshot } from '../../../controller/metadata/snapshot.ts'
 import { REPLICAS_USUAL } from '../../../controller/metadata/topic-defaults.ts'
 import type { RequestOf } from '../../../controller/requests/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { RestoreClusterRequest, RestoreClusterResponse } from '../../../protocol/gen/tidemark/v1/archive.ts'
 import {
   AUDIT_TOPIC,
   isInternalTopic,
@@ -33,11 +34,11 @@ import { listDiverged } from '../diverged.ts'
 import { divergedFolder } from '../layout.ts'
 import { correctionFor, restoredEnd } from '../restore/corrections.ts'
 import type { PointSource } from '../restore/point-source.ts'
-import { type PreparedTopic, prepareTopic, type RestoredTopicInfo } from '../restore/prepare-topic.ts'
-import { clusterPoint, newestPoint, noteClusterPoint, type PointChoice } from '../restore/select-point.ts'
+import { type PreparedTopic, prepareTopic } from '../restore/prepare-topic.ts'
+import { clusterPoint, newestPoint, noteClusterPoint } from '../restore/select-point.ts'
 import type { ArchiveServices } from '../services.ts'
 import { STORE_CONCURRENCY } from '../store/object-store.ts'
-import { type ArchiveOperationDeps, type ArchiveSource, beginOperation, findSource, openCatalog } from './source.ts'
+import { type ArchiveOperationDeps, beginOperation, findSource, openCatalog } from './source.ts'
 import { checkpointOf, isMirrored, type TopicMirror } from '../../../controller/metadata/mirror-state.ts'
 import { isRestorable } from '../../../controller/metadata/topology.ts'
 
@@ -54,25 +55,6 @@ const NOT_ONE_MOMENT =
 
 const OFFSETS_REUSED =
   'offsets are reused: if the old cluster had later records, new records get their webhook ids, route origins and job ids, and consumers with offsets outside the cluster skip new records'
-
-export interface RestoreClusterRequest extends PointChoice {
-  readonly source: ArchiveSource | undefined
-  /** The highest replication factor to use, or 0 to keep each topic's own. */
-  readonly replicas: number
-  readonly reuseOffsets?: boolean | undefined
-}
-
-export interface RestoreClusterResponse {
-  readonly clusterId: string
-  /** The topics that this call has restored. */
-  readonly topics: RestoredTopicInfo[]
-  readonly remainingTopics: number
-  readonly done: boolean
-  readonly warnings: string[]
-  readonly pointMs: number
-  /** The number of archived offsets after the point, in the topics that this call has restored. */
-  readonly laterOffsets: number
-}
 
 type RestoreMetadataRequest = RequestOf<'restoreMetadata'>
 type MetadataRecord = RestoreMetadataRequest['records'][number]

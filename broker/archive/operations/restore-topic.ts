@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto'
 import type { MetadataImage, TopicMetadata } from '../../../controller/metadata/image.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { pausedByRestore } from '../../../controller/metadata/restore.ts'
+import type { RestoreTopicRequest, RestoreTopicResponse } from '../../../protocol/gen/tidemark/v1/archive.ts'
 import { targetIn } from '../../../protocol/jobs/dead-letter-targets.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { encodeUuid } from '../../../protocol/naming/ids.ts'
@@ -15,32 +16,13 @@ import type { RequestContext } from '../../access/request-context.ts'
 import { targetPermissions } from '../../topics/dead-letter-target.ts'
 import { type ArchivedTopic, type Catalog, knownTopics } from '../catalog.ts'
 import { timeText } from '../restore/point-source.ts'
-import { type PreparedTopic, prepareTopic, type RestoredTopicInfo, restoredRange, type TopicRestore } from '../restore/prepare-topic.ts'
+import { type PreparedTopic, prepareTopic, restoredRange, type TopicRestore } from '../restore/prepare-topic.ts'
 import { tableSource } from '../restore/select-point.ts'
 import { findRestorable, keepLaterRecords } from '../restore/undeletion.ts'
 import type { ArchiveServices } from '../services.ts'
-import { type ArchiveOperationDeps, type ArchiveSource, beginOperation, findSource, notInArchive, openCatalog } from './source.ts'
+import { type ArchiveOperationDeps, beginOperation, findSource, notInArchive, openCatalog } from './source.ts'
 
 const DAY_MS = 86_400_000
-
-/** `RestoreTopicRequest` in archive.proto describes the fields. */
-export interface RestoreTopicRequest {
-  readonly source: ArchiveSource | undefined
-  readonly topic: string
-  readonly topicId: string
-  readonly target: string
-  readonly untilMs?: number | undefined
-  readonly includeDeleted: boolean
-  readonly replicas: number
-  readonly configs: Readonly<Record<string, string>>
-  readonly requestId: string
-}
-
-export interface RestoreTopicResponse {
-  readonly topic: RestoredTopicInfo
-  readonly warnings: string[]
-  readonly momentMs: number
-}
 
 export async function restoreTopic(
   context: RequestContext,

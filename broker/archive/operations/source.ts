@@ -1,5 +1,6 @@
 /** Authorizes an operation on the archive, and opens the archive of the cluster that its request names. */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { ArchiveSource } from '../../../protocol/gen/tidemark/v1/archive.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { NodeServices } from '../../membership/services.ts'
@@ -17,12 +18,6 @@ export async function beginOperation({ access }: RequestContext, broker: Archive
   access.check('alter', 'cluster', CLUSTER_NAME)
   await broker.catchUp.requireSync()
   return broker.archive
-}
-
-/** Names an archive in a request. An empty field selects the default. */
-export interface ArchiveSource {
-  readonly url: string
-  readonly clusterId: string
 }
 
 export interface Source {

@@ -3,12 +3,12 @@
  * operation from a hung store. Instead, the store is probed for as long as the operation runs.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { ArchiveSource } from '../../../protocol/gen/tidemark/v1/archive.ts'
 import { sleep } from '../../../protocol/retry.ts'
 import { linkAbort, type LinkedAbort } from '../../../runtime/abort.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { ArchiveServices } from '../services.ts'
-import type { ArchiveSource } from './source.ts'
 
 type WatchdogDeps = Pick<NodeServices, 'config' | 'runtime'> & { readonly archive: ArchiveServices }
 

@@ -1,6 +1,7 @@
 /** Downloads a part of a partition's archive and checks it against the manifest. Bypasses the cache, and runs on any node. */
 import { anyTopic, existingPartition } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { ArchiveProblem, VerifyArchiveRequest, VerifyArchiveResponse } from '../../../protocol/gen/tidemark/v1/archive.ts'
 import type { Extent, Manifest } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
 import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -15,31 +16,11 @@ import { readManifest } from '../read-manifest.ts'
 const STEP_BYTES = 64 * 1024 * 1024
 const STEP_OBJECTS = 64
 
-export interface VerifyRequest {
-  readonly topic: string
-  readonly partition: number
-  readonly offset: number
-}
-
-/** Offsets that cannot be read, `[startOffset, endOffset)`. */
-export interface ArchiveProblem {
-  readonly startOffset: number
-  readonly endOffset: number
-  readonly message: string
-}
-
-export interface Verification {
-  /** Where to continue. Undefined at the end of the archive. */
-  readonly nextOffset: number | undefined
-  readonly verifiedBytes: number
-  readonly problems: ArchiveProblem[]
-}
-
 export async function verifyArchive(
   context: RequestContext,
   broker: ArchiveOperationDeps,
-  { topic: name, partition, offset }: VerifyRequest,
-): Promise<Verification> {
+  { topic: name, partition, offset }: VerifyArchiveRequest,
+): Promise<VerifyArchiveResponse> {
   const { stores } = await beginOperation(context, broker)
   context.access.check('describe', 'topic', name)
   const store = await stores.at()
@@ -62,7 +43,7 @@ export async function verifyArchive(
   }
 }
 
-async function verifyFrom(manifest: Manifest, from: number, loader: ArchiveLoader): Promise<Verification> {
+async function verifyFrom(manifest: Manifest, from: number, loader: ArchiveLoader): Promise<VerifyArchiveResponse> {
   const problems: ArchiveProblem[] = []
   const report = (problem: ArchiveProblem): void => {
     const last = problems.at(-1)

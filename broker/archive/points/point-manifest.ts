@@ -3,12 +3,12 @@
  * offset to the point's offset. Only point manifests list a tail, so readers of the archive never meet an open transaction.
  */
 import { type Extent, Manifest } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
+import type { PointCoverage } from '../../../protocol/gen/tidemark/v1/archive_reports.ts'
 import { encodeDocument } from '../documents.ts'
 import { manifestName, pointManifestFolder } from '../layout.ts'
 import { type Uploaded, withObjects } from '../manifest.ts'
 import type { ManifestWriter } from '../manifest-writer.ts'
 import { uploadRange } from '../upload.ts'
-import type { PointCoverage } from './steps.ts'
 
 /** A partition's offsets at the instant of a point. */
 export interface Cut {

@@ -6,6 +6,7 @@
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { PointPartition } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
+import type { PointCoverage } from '../../../protocol/gen/tidemark/v1/archive_reports.ts'
 import { isCompacted } from '../../../protocol/settings/topic-config.ts'
 import { type LinkedAbort, linkAbort } from '../../../runtime/abort.ts'
 import { mapConcurrently } from '../../../runtime/concurrently.ts'
@@ -14,15 +15,7 @@ import type { Partition } from '../../partitions/partition.ts'
 import { POINT_NUMBER_MAX } from '../layout.ts'
 import type { PartitionArchive } from '../partition-archive.ts'
 import type { Cut } from './point-manifest.ts'
-import {
-  EMPTY_RESPONSE,
-  HOLD_MAX_MS,
-  partitionKey,
-  type PointCoverage,
-  type PointRequest,
-  type PointResponse,
-  WRITE_TIMEOUT_MS,
-} from './steps.ts'
+import { EMPTY_RESPONSE, HOLD_MAX_MS, partitionKey, type PointRequest, type PointResponse, WRITE_TIMEOUT_MS } from './steps.ts'
 
 /** An attempt is abandoned if its `write` step has not arrived after this time. */
 const ABANDON_MS = 10_000

@@ -11,6 +11,7 @@
  * One object with the offsets, the manifests' names and the metadata then completes the point.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { doubledMs } from '../../../protocol/retry.ts'
 import type { ClusterBackup } from '../cluster-backup.ts'
 import { type PointName, pointKey } from '../layout.ts'
@@ -74,7 +75,7 @@ export class PointTaker {
     const ageMs = Math.max(0, nowMs - currentMs)
     // The point of an idle cluster is old but up to date, which a node that has just taken over does not know yet.
     const behind = isPointBehind(ageMs, config.archive.everyMs) && isPointBehind(nowMs - since.responsibleMs, 0)
-    return { number: newest?.number ?? 0, timeMs: newest?.timeMs ?? 0, currentMs, ageMs, behind, error: this.#error }
+    return { number: newest?.number ?? 0, timeMs: newest?.timeMs ?? 0, currentMs, ageMs, behind, error: toErrorDetail(this.#error) }
   }
 
   /** Whether the newest point has the current metadata. */

@@ -87,11 +87,6 @@ export class RestorePoints {
 
   #send(nodeId: number, request: PointRequest, timeoutMs: number): Promise<PointResponse> {
     const local = (): Promise<PointResponse> => this.advance(request)
-    return this.#services.node.router.toNode(THIS_NODE, nodeId, {
-      kind: 'read',
-      timeoutMs,
-      local,
-      remote: (node) => node.advancePoint(request),
-    })
+    return this.#services.node.router.callNode(THIS_NODE, nodeId, 'ArchiveReports/AdvancePoint', request, { timeoutMs, local })
   }
 }

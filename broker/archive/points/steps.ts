@@ -1,40 +1,15 @@
 /** The messages between the node that takes a restore point and the brokers. `archive_reports.proto` describes the fields. */
 import type { PointPartition } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
+import type { AdvancePointRequest, AdvancePointResponse, PointCoverage } from '../../../protocol/gen/tidemark/v1/archive_reports.ts'
+import type { Sent } from '../../records/method.ts'
 
 /** The steps of one attempt, in order. `take` asks the responsible node to run an attempt. */
 export type PointStep = 'prepare' | 'hold' | 'release' | 'write' | 'resume' | 'take'
 
-export interface PointRequest {
-  readonly step: string
-  readonly number: number
-  readonly holdMs: number
-  readonly requested: boolean
-  readonly partitions: PointPartition[]
-  readonly allowsPartial: boolean
-}
-
-/** How the partitions that a node leads relate to the restore points. */
-export interface PointCoverage {
-  /** True if a partition has changed since its last point manifest. */
-  readonly changed: boolean
-  /** The highest number among those manifests. A point with at least this number has them all. */
-  readonly number: number
-}
-
-export interface PointResponse {
-  readonly coverage: PointCoverage | undefined
-  readonly lastNumber: number
-  readonly expired: boolean
-  readonly partitions: PointPartition[]
-  readonly timeMs: number
-  readonly omittedTopicIds: string[]
-}
+export type PointRequest = Sent<AdvancePointRequest>
+export type PointResponse = Sent<AdvancePointResponse>
 
 export type SendStep = (nodeId: number, request: PointRequest, timeoutMs: number) => Promise<PointResponse>
-
-export interface RemotePoints {
-  advancePoint(request: PointRequest): Promise<PointResponse>
-}
 
 /** Only version 0.4.0 reads `allowsPartial`. */
 export const EMPTY_REQUEST: PointRequest = { step: '', number: 0, holdMs: 0, requested: false, partitions: [], allowsPartial: true }

@@ -8,6 +8,7 @@ import { topicById } from '../../../controller/metadata/lookup.ts'
 import { isMirrored } from '../../../controller/metadata/mirror-state.ts'
 import type { BatchesWithAborted } from '../../../log/transactions/committed-reads.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { RestoredRange, RestoredTopicInfo } from '../../../protocol/gen/tidemark/v1/archive.ts'
 import { type Extent, Manifest } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
 import type { RestoredPartition, RestoredTopic } from '../../../protocol/gen/tidemark/v1/controller.ts'
 import { countOffsets, skipGap } from '../../../protocol/records/offset-gaps.ts'
@@ -50,23 +51,6 @@ export interface TopicRestore {
   readonly skipsOffsets?: boolean
   readonly correction?: Correction | undefined
   readonly signal: AbortSignal
-}
-
-/** The offsets of a restored partition, `[startOffset, endOffset)`. */
-export interface RestoredRange {
-  readonly partition: number
-  readonly startOffset: number
-  readonly endOffset: number
-  readonly sizeBytes: number
-  /** The offset of the first new record, if the restore has skipped offsets. */
-  readonly nextOffset?: number
-  /** The offsets below `endOffset` that earlier restores have skipped. */
-  readonly gaps?: Manifest['gaps']
-}
-
-export interface RestoredTopicInfo {
-  readonly name: string
-  readonly partitions: RestoredRange[]
 }
 
 export interface PreparedTopic {

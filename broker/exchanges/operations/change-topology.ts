@@ -1,9 +1,9 @@
 /** Declares and deletes resources for the admin API. It calls the functions of a session, so validation, ACLs and auditing are the same. */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { AmqpResource, DeclareAmqpRequest, DeclareAmqpResponse, DeleteAmqpRequest } from '../../../protocol/gen/tidemark/v1/amqp.ts'
 import type { Change } from '../../access/audit/audited.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
-import type { AmqpResource, DeclareAmqpRequest, DeclareAmqpResponse, DeleteAmqpRequest } from '../admin-types.ts'
 import { checkKnownArguments, checkSameArguments, EXCHANGE_RULES, OPERATOR_ARGUMENTS, QUEUE_RULES } from '../arguments.ts'
 import type { Exchanges } from '../exchanges.ts'
 import { argumentsOf, storedArguments } from '../fields.ts'

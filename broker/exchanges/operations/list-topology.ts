@@ -1,16 +1,18 @@
 /** Lists the topology from the metadata. `apply` and `export` call this in every cluster, so it does not load the engine. */
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { consumersOf, findExchange, findQueue } from '../../../controller/metadata/topology-lookup.ts'
+import type { AmqpResource, ListAmqpRequest, ListAmqpResponse } from '../../../protocol/gen/tidemark/v1/amqp.ts'
+import type { StoredBinding, StoredExchange, StoredQueue } from '../../../protocol/gen/tidemark/v1/topology.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
-import type { AmqpResource, ListAmqpRequest, ListAmqpResponse, StoredBinding, StoredExchange, StoredQueue } from '../admin-types.ts'
 import { argumentsOf } from '../fields.ts'
 import { virtualHostOf } from '../names.ts'
 import { argumentText } from './argument-text.ts'
-import { type CountDeps, countMessages } from './count-messages.ts'
+import { countMessages } from './count-messages.ts'
 import { formatArguments } from './json-arguments.ts'
+import type { NodeCallDeps } from './node-calls.ts'
 
-export async function listTopology({ access }: RequestContext, broker: CountDeps, request: ListAmqpRequest): Promise<ListAmqpResponse> {
+export async function listTopology({ access }: RequestContext, broker: NodeCallDeps, request: ListAmqpRequest): Promise<ListAmqpResponse> {
   broker.checkServing()
   await broker.catchUp.sync()
   const { image } = broker.view

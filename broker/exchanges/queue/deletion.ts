@@ -64,14 +64,9 @@ export class Deletion {
     // A durable queue is deleted only after its last consumer was removed, so the metadata no longer names that node.
     const nodes = consumers.length === 0 && home === undefined ? allBrokers(view.image) : consumers.flatMap(({ node }) => node ?? [])
     const nodeIds = new Set(nodes.filter((node) => isRunning(view.image, node)).map(({ nodeId }) => nodeId))
-    const calls = Array.from(nodeIds, (nodeId) =>
-      router.toNode<unknown>(THIS_NODE, nodeId, {
-        kind: 'read',
-        timeoutMs: router.failoverMs,
-        local: () => this.awaitDepartures(),
-        remote: (node) => node.callQueueHome({ resource, id, call: { $case: 'departures', value: true } }),
-      }),
-    )
+    const request = { resource, id, call: { $case: 'departures', value: true } } as const
+    const options = { kind: 'read', timeoutMs: router.failoverMs } as const
+    const calls = Array.from(nodeIds, (nodeId) => router.callNode(THIS_NODE, nodeId, 'ExchangeNodes/CallQueueHome', request, options))
     const responses = await Promise.allSettled(calls)
     const lost = consumers.filter(({ node }) => !isRunning(view.image, node))
     await Promise.all(lost.map((value) => this.#topology.remove({ $case: 'consumer', value })))

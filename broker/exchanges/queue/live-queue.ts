@@ -12,7 +12,7 @@ import { type QueueOptions, queueOptionsOf } from '../arguments.ts'
 import { Batcher } from '../batcher.ts'
 import { argumentsOf } from '../fields.ts'
 import { titleOf } from '../names.ts'
-import { CALL_TIMEOUT_MS, type ExchangeDeps, type RemoteExchanges, type Usage } from '../services.ts'
+import { CALL_TIMEOUT_MS, type ExchangeDeps, type Usage } from '../services.ts'
 import { DurableStore } from '../stores/durable-store.ts'
 import { MemoryStore } from '../stores/memory-store.ts'
 import { type HomeCall, remoteStore } from '../stores/remote-store.ts'
@@ -251,13 +251,13 @@ export class LiveQueue implements QueueParts {
     return { access: NODE_ACCESS, signal: this.signal }
   }
 
-  #routed(call: HomeCall): RoutedCall<QueueHomeResponse, RemoteExchanges> {
+  #routed(call: HomeCall): RoutedCall<QueueHomeResponse> {
     const { resource, id } = this.stored
     return {
       kind: 'idempotent',
       timeoutMs: call.$case === 'credit' ? CREDIT_TIMEOUT_MS : CALL_TIMEOUT_MS,
       local: () => this.serve(call),
-      remote: (node) => node.callQueueHome({ resource, id, call }),
+      remote: (node) => node.call('ExchangeNodes/CallQueueHome', { resource, id, call }),
     }
   }
 }

@@ -1,15 +1,29 @@
 /** Describes mirrors from the metadata and the reports of the leaders. */
 import { checkpointOf, type MirrorTopic, type StoredMirror, topicsOfMirror } from '../../../controller/metadata/mirror-state.ts'
 import { sortedByName } from '../../../controller/metadata/named-resources.ts'
-import type { TopicFilter } from '../../access/topic-visibility.ts'
-import type { MirrorDescription, MirrorPartition } from '../services.ts'
+import type {
+  ListMirrorsRequest,
+  ListMirrorsResponse,
+  MirrorDescription,
+  MirrorPartition,
+} from '../../../protocol/gen/tidemark/v1/mirrors.ts'
+import { CLUSTER_NAME } from '../../access/access.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { type TopicFilter, visibleTo } from '../../access/topic-visibility.ts'
 import { ownerProblem, withoutSecrets } from '../settings.ts'
 import { collectReports, existingMirror, type MirrorDeps } from './nodes.ts'
 
 /** An empty name selects all mirrors. */
-export function describeMirrors(broker: MirrorDeps, name: string, isVisible: TopicFilter): Promise<MirrorDescription[]> {
+export async function listMirrors(
+  { access }: RequestContext,
+  broker: MirrorDeps,
+  { name }: ListMirrorsRequest,
+): Promise<ListMirrorsResponse> {
+  broker.checkServing()
+  access.check('describe', 'cluster', CLUSTER_NAME)
+  await broker.catchUp.sync()
   const selected = name === '' ? sortedByName(broker.view.image.mirrors).map(([, mirror]) => mirror) : [existingMirror(broker, name)]
-  return Promise.all(selected.map((mirror) => describeMirror(broker, mirror, isVisible)))
+  return { mirrors: await Promise.all(selected.map((mirror) => describeMirror(broker, mirror, visibleTo(access)))) }
 }
 
 export async function describeMirror(broker: MirrorDeps, mirror: StoredMirror, isVisible: TopicFilter): Promise<MirrorDescription> {

@@ -3,23 +3,21 @@ import { isDeepStrictEqual } from 'node:util'
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { checkpointOf, type StoredMirror } from '../../../controller/metadata/mirror-state.ts'
 import { skippedBy } from '../../../controller/metadata/mirrors.ts'
+import type { MirrorSettings } from '../../../protocol/gen/tidemark/v1/mirror_types.ts'
+import type {
+  CreateMirrorRequest,
+  CreateMirrorResponse,
+  ResumeMirrorRequest,
+  ResumeMirrorResponse,
+  UpdateMirrorRequest,
+} from '../../../protocol/gen/tidemark/v1/mirrors.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
-import { audited } from '../../access/audit/audited.ts'
 import { ownerOf } from '../../access/owner-access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import { retryOnConflict } from '../../membership/retry-on-conflict.ts'
 import { planMirror } from '../plan.ts'
-import {
-  alterMirror,
-  type CreateMirrorRequest,
-  type CreateMirrorResponse,
-  type MirrorRequest,
-  type MirrorSettings,
-  type ResumeMirrorRequest,
-  type UpdateMirrorRequest,
-  withLink,
-} from '../services.ts'
+import { alterMirror, type MirrorRequest, withLink } from '../services.ts'
 import { checkSettings } from '../settings.ts'
 import { sourceError } from '../source.ts'
 import { summarize } from '../summaries.ts'
@@ -33,16 +31,11 @@ export async function beginChange({ access }: RequestContext, broker: MirrorDeps
   await broker.catchUp.requireSync()
 }
 
-export const createMirror = audited(create, {
-  requested: ({ name, dryRun }) => (dryRun ? undefined : { action: 'create', type: 'mirror', name }),
-  applied: (change, { created, brokers }) => (created ? { ...change, details: `from ${brokers}` } : undefined),
-})
-
-async function create(
+export async function createMirror(
   context: RequestContext,
   broker: MirrorDeps,
   request: CreateMirrorRequest,
-): Promise<CreateMirrorResponse & { readonly brokers?: string }> {
+): Promise<CreateMirrorResponse> {
   const { name, dryRun, settings = {} } = request
   await beginChange(context, broker)
   if (!/^\w[\w.-]{0,99}$/.test(name))
@@ -67,61 +60,43 @@ async function create(
     // The mirror exists now. It retries the topics that fail here, and reports them in its warnings.
     await syncTopics(link, 'new').catch(() => {})
     await collectReports(broker, name)
-    return { ...plan, created: true, brokers: settings.source?.brokers.join(',') ?? '' }
+    return { ...plan, created: true }
   })
 }
 
-/** Only the names of the changed settings are audited, because values can be secret. */
-export const updateMirror = audited(
-  (context: RequestContext, broker: MirrorDeps, { name, settings }: UpdateMirrorRequest) =>
-    redefine(context, broker, name, async (before) => {
-      const after = { ...before, settings: { ...before.settings, ...givenIn(settings) }, ...ownerOf(context) }
-      await checkSettings(after.settings)
-      if (settings?.source !== undefined) await withLink(broker, after, () => beginChange(context, broker))
-      return after
-    }),
-  {
-    requested: ({ name, settings }) => ({
-      action: 'alter',
-      type: 'mirror',
-      name,
-      details: `changed: ${Object.keys(givenIn(settings)).join(', ') || 'owner'}`,
-    }),
-  },
-)
+export function updateMirror(context: RequestContext, broker: MirrorDeps, { name, settings }: UpdateMirrorRequest): Promise<void> {
+  return redefine(context, broker, name, async (before) => {
+    const after = { ...before, settings: { ...before.settings, ...givenIn(settings) }, ...ownerOf(context) }
+    await checkSettings(after.settings)
+    if (settings?.source !== undefined) await withLink(broker, after, () => beginChange(context, broker))
+    return after
+  })
+}
 
-export const pauseMirror = audited(
-  (context: RequestContext, broker: MirrorDeps, { name }: MirrorRequest) =>
-    redefine(context, broker, name, async (before) => ({ ...before, paused: true })),
-  { requested: ({ name }) => ({ action: 'pause', type: 'mirror', name }) },
-)
+export function pauseMirror(context: RequestContext, broker: MirrorDeps, { name }: MirrorRequest): Promise<void> {
+  return redefine(context, broker, name, async (before) => ({ ...before, paused: true }))
+}
 
-export const resumeMirror = audited(
-  async (context: RequestContext, broker: MirrorDeps, { name, ...resumption }: ResumeMirrorRequest) => {
-    await beginChange(context, broker)
-    if (resumption.gaps.length > 0) checkAllNodesSupport(broker.view.image, 'confirmed-gaps')
-    const skipped = skippedBy(broker.view.image, name, resumption)
-    await alterMirror(broker, existingMirror(broker, name), { $case: 'resumption', value: resumption })
-    for (const [topic, partitions] of skipped)
-      for (const partition of partitions) {
-        const [cause] = checkpointOf(topic, partition).blocked.split(';')
-        broker.runtime.log.warn('mirror.skipped', { mirror: name, topic: topic.name, partition, cause })
-      }
-  },
-  {
-    requested: ({ name, skipMissing, gaps }) => ({
-      action: 'resume',
-      type: 'mirror',
-      name,
-      ...((skipMissing || gaps.length > 0) && { details: 'skips missing records' }),
-    }),
-  },
-)
+export async function resumeMirror(
+  context: RequestContext,
+  broker: MirrorDeps,
+  { name, ...resumption }: ResumeMirrorRequest,
+): Promise<ResumeMirrorResponse> {
+  await beginChange(context, broker)
+  if (resumption.gaps.length > 0) checkAllNodesSupport(broker.view.image, 'confirmed-gaps')
+  const skipped = skippedBy(broker.view.image, name, resumption)
+  await alterMirror(broker, existingMirror(broker, name), { $case: 'resumption', value: resumption })
+  for (const [topic, partitions] of skipped)
+    for (const partition of partitions) {
+      const [cause] = checkpointOf(topic, partition).blocked.split(';')
+      broker.runtime.log.warn('mirror.skipped', { mirror: name, topic: topic.name, partition, cause })
+    }
+  return { supportsGaps: true }
+}
 
-export const deleteMirror = audited(
-  (context: RequestContext, broker: MirrorDeps, { name }: MirrorRequest) => redefine(context, broker, name, async () => undefined),
-  { requested: ({ name }) => ({ action: 'delete', type: 'mirror', name }) },
-)
+export function deleteMirror(context: RequestContext, broker: MirrorDeps, { name }: MirrorRequest): Promise<void> {
+  return redefine(context, broker, name, async () => undefined)
+}
 
 /** Resolves when every node that responds has applied the change. */
 async function redefine(
@@ -138,6 +113,6 @@ async function redefine(
   await collectReports(broker, name)
 }
 
-function givenIn(settings: MirrorSettings = {}): MirrorSettings {
+export function givenIn(settings: MirrorSettings = {}): MirrorSettings {
   return Object.fromEntries(Object.entries(settings).filter(([, value]) => value !== undefined))
 }

@@ -2,25 +2,24 @@
 import { allBrokers } from '../../../controller/metadata/lookup.ts'
 import { type MirrorTopic, type StoredMirror, topicsOfMirror } from '../../../controller/metadata/mirror-state.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type {
+  MirrorNodeRequest,
+  MirrorReport,
+  SyncMirrorGroupsRequest,
+  SyncMirrorGroupsResponse,
+} from '../../../protocol/gen/tidemark/v1/mirror_nodes.ts'
+import type { PromotedPartition } from '../../../protocol/gen/tidemark/v1/mirror_types.ts'
+import type { PromoteMirrorResponse } from '../../../protocol/gen/tidemark/v1/mirrors.ts'
 import { readMaxTimestamp, MIRRORED_PRODUCER_ID_MIN } from '../../../protocol/records/batch-header.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { allOf } from '../../../runtime/concurrently.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { Partition } from '../../partitions/partition.ts'
+import type { MethodName, RequestOf, ResponseOf, Sent } from '../../records/method.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import { readLastBatch } from '../compare.ts'
 import type { Mirrors } from '../mirrors.ts'
-import {
-  type MirrorNodeRequest,
-  type MirrorReport,
-  type MirrorServices,
-  type PromotedPartition,
-  type PromoteMirrorResponse,
-  type RemoteMirrors,
-  type SyncMirrorGroupsRequest,
-  type SyncMirrorGroupsResponse,
-  withLink,
-} from '../services.ts'
+import { type MirrorServices, withLink } from '../services.ts'
 import { lowerOffsets, syncGroups } from '../sync/groups.ts'
 
 export type MirrorDeps = MirrorServices & { readonly mirrors: Mirrors }
@@ -35,14 +34,14 @@ export function existingMirror({ view }: MirrorDeps, name: string): StoredMirror
   return mirror
 }
 
-function onBrokers<Result>(
-  broker: MirrorDeps,
+function onBrokers<Name extends MethodName>(
+  { view, router }: MirrorDeps,
+  name: Name,
+  request: Sent<RequestOf<Name>>,
   timeoutMs: number,
-  local: () => Promise<Result>,
-  remote: (node: RemoteMirrors) => Promise<Result>,
-): Promise<Result>[] {
-  const nodes = allBrokers(broker.view.image).filter(({ fenced }) => !fenced)
-  return nodes.map(({ nodeId }) => broker.router.toNode(THIS_NODE, nodeId, { kind: 'read', timeoutMs, local, remote }))
+): Promise<Sent<ResponseOf<Name>>>[] {
+  const nodes = allBrokers(view.image).filter(({ fenced }) => !fenced)
+  return nodes.map(({ nodeId }) => router.callNode(THIS_NODE, nodeId, name, request, { timeoutMs }))
 }
 
 function requestFor({ view }: MirrorDeps, name: string, topics: readonly MirrorTopic[]): MirrorNodeRequest {
@@ -60,16 +59,9 @@ async function begin(broker: MirrorDeps, { name, topics, metadataVersion }: Mirr
 }
 
 /** Returns the reports of the nodes that respond. Those nodes have applied the latest change to the mirror. */
-export async function collectReports(broker: MirrorDeps, name: string): Promise<MirrorReport[]> {
+export async function collectReports(broker: MirrorDeps, name: string): Promise<Sent<MirrorReport>[]> {
   const request = requestFor(broker, name, [])
-  const results = await Promise.allSettled(
-    onBrokers(
-      broker,
-      REPORT_TIMEOUT_MS,
-      () => reportMirror(broker, request),
-      (node) => node.reportMirror(request),
-    ),
-  )
+  const results = await Promise.allSettled(onBrokers(broker, 'MirrorNodes/ReportMirror', request, REPORT_TIMEOUT_MS))
   return results.flatMap((result) => (result.status === 'fulfilled' ? [result.value] : []))
 }
 
@@ -81,14 +73,7 @@ export async function reportMirror(broker: MirrorDeps, request: MirrorNodeReques
 /** Returns the committed end of every partition. Throws a retriable error unless exactly one leader reports each. */
 export async function collectEnds(broker: MirrorDeps, name: string, topics: readonly MirrorTopic[]): Promise<PromotedPartition[]> {
   const request = requestFor(broker, name, topics)
-  const responses = await Promise.all(
-    onBrokers(
-      broker,
-      SOURCE_CALL_TIMEOUT_MS,
-      () => readMirrorEnds(broker, request),
-      (node) => node.readMirrorEnds(request),
-    ),
-  )
+  const responses = await Promise.all(onBrokers(broker, 'MirrorNodes/ReadMirrorEnds', request, SOURCE_CALL_TIMEOUT_MS))
   const ends = Map.groupBy(
     responses.flatMap(({ partitions }) => partitions),
     ({ topic, partition }) => `${topic}-${partition}`,
@@ -97,7 +82,7 @@ export async function collectEnds(broker: MirrorDeps, name: string, topics: read
     topic.partitions.flatMap((_, partition) => {
       const found = ends.get(`${topic.name}-${partition}`)
       if (found?.length !== 1) throw unavailable(`${topic.name}-${partition} has no leader in this cluster`)
-      return found
+      return found.map((end) => ({ ...end, abortedTransactions: [...end.abortedTransactions] }))
     }),
   )
 }
@@ -132,12 +117,7 @@ export async function onCoordinators(
   action: 'copy' | 'compare' | 'lower',
 ): Promise<string[]> {
   const request = { ...requestFor(broker, name, topics), action }
-  const calls = onBrokers(
-    broker,
-    SOURCE_CALL_TIMEOUT_MS,
-    () => syncMirrorGroups(broker, request),
-    (node) => node.syncMirrorGroups(request),
-  )
+  const calls = onBrokers(broker, 'MirrorNodes/SyncMirrorGroups', request, SOURCE_CALL_TIMEOUT_MS)
   await allOf(calls)
   await broker.catchUp.requireSync()
   const responses = await Promise.all(calls)

@@ -1,19 +1,13 @@
 /** Planned and forced promotion. Both end in one metadata change, which stores the result, so that a retry returns it too. */
 import { checkpointOf, isMirrored, type MirrorTopic, type StoredMirror, topicsOfMirror } from '../../../controller/metadata/mirror-state.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { PromotedPartition } from '../../../protocol/gen/tidemark/v1/mirror_types.ts'
+import type { PromoteMirrorRequest, PromoteMirrorResponse } from '../../../protocol/gen/tidemark/v1/mirrors.ts'
 import { sleep } from '../../../protocol/retry.ts'
-import { audited } from '../../access/audit/audited.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
-import {
-  alterMirror,
-  type Link,
-  type PromotedPartition,
-  type PromoteMirrorRequest,
-  type PromoteMirrorResponse,
-  withLink,
-} from '../services.ts'
+import { alterMirror, type Link, withLink } from '../services.ts'
 import { ownerProblem } from '../settings.ts'
 import { checkNotHidden, readOffsets } from '../source.ts'
 import { summarize } from '../summaries.ts'
@@ -33,16 +27,11 @@ interface Prepared {
   readonly ends: PromotedPartition[]
 }
 
-export const promoteMirror = audited(promote, {
-  requested: ({ name, topics, force }) => ({
-    action: 'promote',
-    type: 'mirror',
-    name,
-    details: `${force ? 'forced' : 'planned'}: ${topics.join(', ') || 'all topics'}`,
-  }),
-})
-
-async function promote(context: RequestContext, broker: MirrorDeps, request: PromoteMirrorRequest): Promise<PromoteMirrorResponse> {
+export async function promoteMirror(
+  context: RequestContext,
+  broker: MirrorDeps,
+  request: PromoteMirrorRequest,
+): Promise<PromoteMirrorResponse> {
   const { name, force } = request
   const isWhole = request.topics.length === 0
   await broker.router.retry(context, broker.router.failoverMs, async () => {

@@ -2,6 +2,7 @@
 import { isCopying, topicsOfMirror } from '../../../controller/metadata/mirror-state.ts'
 import { abortedLookup, readWithAborted } from '../../../log/transactions/committed-reads.ts'
 import { totalBytes } from '../../../protocol/bytes/buffers.ts'
+import type { VerifyMirrorRequest, VerifyMirrorResponse } from '../../../protocol/gen/tidemark/v1/mirrors.ts'
 import { readLastOffset } from '../../../protocol/records/batch-header.ts'
 import { splitBatches } from '../../../protocol/records/batch-reader.ts'
 import { doubledMs, sleep } from '../../../protocol/retry.ts'
@@ -10,9 +11,10 @@ import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { Partition } from '../../partitions/partition.ts'
+import type { Sent } from '../../records/method.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import { describeDifference, readPage, type SourcePage } from '../outcomes.ts'
-import { type Link, type VerifyMirrorRequest, type VerifyMirrorResponse, withLink } from '../services.ts'
+import { type Link, withLink } from '../services.ts'
 import { checkNotHidden, readOffsets, sourceError, type SourcePartition } from '../source.ts'
 import { beginChange } from './mirrors.ts'
 import { existingMirror, type MirrorDeps, onCoordinators, SOURCE_CALL_TIMEOUT_MS } from './nodes.ts'
@@ -27,7 +29,7 @@ export async function verifyMirror(
   context: RequestContext,
   broker: MirrorDeps,
   request: VerifyMirrorRequest,
-): Promise<VerifyMirrorResponse> {
+): Promise<Sent<VerifyMirrorResponse>> {
   const { name, topic } = request
   const { router, view } = broker
   await beginChange(context, broker)
@@ -42,13 +44,8 @@ export async function verifyMirror(
   context.access.check('describe', 'topic', topic)
   if (view.image.topics.get(topic)?.mirror?.name !== name)
     throw invalidRequest(`mirror ${name} has no topic ${JSON.stringify(topic.slice(0, 300))}`)
-  return router.toLeader({ ...THIS_NODE, signal: context.signal }, request, {
-    kind: 'read',
-    timeoutMs: SOURCE_CALL_TIMEOUT_MS,
-    retryMs: router.failoverMs,
-    local: () => compareMirrorPage(broker, request),
-    remote: (node) => node.compareMirrorPage(request),
-  })
+  const options = { timeoutMs: SOURCE_CALL_TIMEOUT_MS, retryMs: router.failoverMs }
+  return router.callLeader({ ...THIS_NODE, signal: context.signal }, request, 'MirrorNodes/CompareMirrorPage', request, options)
 }
 
 export async function compareMirrorPage(

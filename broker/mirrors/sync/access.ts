@@ -1,6 +1,7 @@
 /** Copies ACLs and quotas, including their removal. Entries that the mirror has not created are never changed. */
 import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import { type AccessEntry, type Acl, accessKey, isSameEntry } from '../../../controller/metadata/access.ts'
+import type { MirrorWarning } from '../../../protocol/gen/tidemark/v1/mirror_nodes.ts'
 import { chunksOf } from '../../../runtime/turns.ts'
 import { matchesAsText } from '../../access/acl-hosts.ts'
 import { storeEntries } from '../../access/operations/store-entries.ts'
@@ -8,7 +9,7 @@ import { accessOfOwner } from '../../access/owner-access.ts'
 import { QUOTA_KEYS } from '../../access/quotas.ts'
 import { retryOnConflict } from '../../membership/retry-on-conflict.ts'
 import { nodeContext } from '../../records/node-context.ts'
-import { alterMirror, type Link, type MirrorWarning } from '../services.ts'
+import { alterMirror, type Link } from '../services.ts'
 import { selectAcls } from './acl-selection.ts'
 
 const WARNINGS_MAX = 10

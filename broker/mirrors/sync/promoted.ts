@@ -1,6 +1,7 @@
 /** Detects producers that still write to the source after a promotion. */
 import { isMirrored, topicsOfMirror } from '../../../controller/metadata/mirror-state.ts'
-import type { Link, MirrorWarning } from '../services.ts'
+import type { MirrorWarning } from '../../../protocol/gen/tidemark/v1/mirror_nodes.ts'
+import type { Link } from '../services.ts'
 import { readOffsets } from '../source.ts'
 import { selectedTopics } from './topics.ts'
 

@@ -1,4 +1,5 @@
 /** Imports the source's schema registry, with its ids. */
+import type { MirrorWarning } from '../../../protocol/gen/tidemark/v1/mirror_nodes.ts'
 import { cancelled, sleep, untilAborted } from '../../../protocol/retry.ts'
 import { httpTransport } from '../../../schemas/http-transport.ts'
 import { withinRateLimit } from '../../../schemas/rate-limit.ts'
@@ -7,7 +8,7 @@ import { RegistryClient } from '../../../schemas/registry-client.ts'
 import { importRegistry } from '../../../schemas/registry-import.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import { callRegistry } from '../../schemas/operations/registry.ts'
-import type { Link, MirrorWarning } from '../services.ts'
+import type { Link } from '../services.ts'
 import type { Source } from '../source.ts'
 
 /** A session keeps its client, so that only its first import runs into the registry's rate limit. */

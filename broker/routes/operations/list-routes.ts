@@ -1,6 +1,8 @@
 /** Lists routes with their positions, lag and errors. */
 import type { StoredRoute } from '../../../controller/metadata/routes.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { RouteOffset } from '../../../protocol/gen/tidemark/v1/route_coordinator.ts'
+import type { ListRoutesRequest, ListRoutesResponse, RoutePartition } from '../../../protocol/gen/tidemark/v1/routes.ts'
 import { countOffsets } from '../../../protocol/records/offset-gaps.ts'
 import type { Access } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -9,28 +11,10 @@ import { groupConfigOf } from '../../groups/group-config.ts'
 import type { LogPosition } from '../../records/log-position.ts'
 import { lookUpPositions } from '../../records/log-positions.ts'
 import { blockedReason, mayDescribe } from '../permissions.ts'
-import { type Position, positionOf, type RouteCounts, type RouteOffset } from '../position.ts'
+import { type Position, positionOf } from '../position.ts'
 import { tableWarnings } from '../table-rules.ts'
 import { collectReports, type ReportDeps } from './reports.ts'
 import { topicAlias, unknownRoute } from './routes.ts'
-
-export interface RoutePartition extends RouteCounts {
-  readonly partition: number
-  readonly offset: number
-  /** Undefined if the partition's leader is unavailable. */
-  readonly lag: number | undefined
-  /** The error that blocks the partition. Empty if there is none. */
-  readonly error: string
-}
-
-export interface RouteDescription extends Pick<StoredRoute, 'name' | 'source' | 'target' | 'filter' | 'owner'> {
-  readonly paused: boolean
-  /** The error that blocks the route, or else that of its first blocked partition. Empty if there is none. */
-  readonly error: string
-  /** Empty if the source does not exist or the coordinator is unavailable. */
-  readonly partitions: RoutePartition[]
-  readonly warnings: string[]
-}
 
 interface PartitionPosition {
   readonly route: StoredRoute
@@ -39,12 +23,12 @@ interface PartitionPosition {
 }
 
 /** Returns the route `name` or, if `name` is empty, all routes that the caller may describe, sorted by name. */
-export async function listRoutes({ access }: RequestContext, broker: ReportDeps, name: string): Promise<RouteDescription[]> {
+export async function listRoutes({ access }: RequestContext, broker: ReportDeps, { name }: ListRoutesRequest): Promise<ListRoutesResponse> {
   broker.checkServing()
   if (name !== '') access.check('describe', 'group', name)
   await broker.catchUp.sync()
   const routes = select(access, broker, name)
-  if (routes.length === 0) return []
+  if (routes.length === 0) return { routes: [] }
   const reports = await collectReports(broker, name)
   const offsets = new Map(reports.flatMap(({ coordinated }) => coordinated.map((one) => [one.name, one.offsets] as const)))
   const errors = new Map(reports.flatMap((report) => report.errors.map((one) => [`${one.partition} ${one.name}`, one.message] as const)))
@@ -59,7 +43,7 @@ export async function listRoutes({ access }: RequestContext, broker: ReportDeps,
   )
   const byRoute = Map.groupBy(positions.entries(), ([, { route }]) => route)
   const { image } = broker.view
-  return routes.map((route) => {
+  const described = routes.map((route) => {
     const { source, target, filter, owner } = route
     const partitions = (byRoute.get(route) ?? []).map(([at, { partition, position }]) => ({
       ...progressOf(position, logs[at]),
@@ -73,6 +57,7 @@ export async function listRoutes({ access }: RequestContext, broker: ReportDeps,
     const { paused } = groupConfigOf(image, route.name)
     return { name: route.name, source, target, filter, owner, paused, error, partitions, warnings }
   })
+  return { routes: described }
 }
 
 function select(access: Access, { view: { image } }: ReportDeps, name: string): StoredRoute[] {

@@ -1,8 +1,10 @@
 /** Collects the state of routes from all nodes: positions from the coordinators, and errors from the leaders of the source partitions. */
+import type { CoordinatedRoute, ReportRoutesRequest, ReportRoutesResponse } from '../../../protocol/gen/tidemark/v1/route_coordinator.ts'
 import { partitionOf, topicIdOf } from '../../groups/partition-keys.ts'
+import type { Sent } from '../../records/method.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import type { Routes } from '../routes.ts'
-import type { CoordinatedRoute, ReportRoutesRequest, ReportRoutesResponse, RouteServices } from '../services.ts'
+import type { RouteServices } from '../services.ts'
 
 export type ReportDeps = RouteServices & { readonly routes: Routes }
 
@@ -11,18 +13,13 @@ const WAIT_MS = 2000
 const TIMEOUT_MS = 5000
 
 /** Returns the reports of the nodes that respond, for the route `name` or, if it is empty, for all routes. */
-export async function collectReports(broker: ReportDeps, name: string, awaitsStopped = false): Promise<ReportRoutesResponse[]> {
+export async function collectReports(broker: ReportDeps, name: string, awaitsStopped = false): Promise<Sent<ReportRoutesResponse>[]> {
   const { image } = broker.view
   const request = { name, metadataVersion: image.version, awaitsStopped }
   const brokers = [...image.nodes.values()].filter(({ fenced, roles }) => !fenced && roles.includes('broker'))
   const responses = await Promise.allSettled(
     brokers.map(({ nodeId }) =>
-      broker.router.toNode(THIS_NODE, nodeId, {
-        kind: 'read',
-        timeoutMs: TIMEOUT_MS,
-        local: () => reportRoutes(broker, request),
-        remote: (node) => node.reportRoutes(request),
-      }),
+      broker.router.callNode(THIS_NODE, nodeId, 'RouteCoordinator/ReportRoutes', request, { timeoutMs: TIMEOUT_MS }),
     ),
   )
   return responses.flatMap((response) => (response.status === 'fulfilled' ? [response.value] : []))

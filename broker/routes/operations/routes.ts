@@ -1,6 +1,7 @@
 /** Route administration: create, update, pause, resume and delete. `../copier.ts` copies the records. */
 import { isDeepStrictEqual } from 'node:util'
 import { checkNewRoute, describeHop, type StoredRoute } from '../../../controller/metadata/routes.ts'
+import type { CreateRouteRequest, CreateRouteResponse, UpdateRouteRequest } from '../../../protocol/gen/tidemark/v1/routes.ts'
 import type { Hop } from '../../../protocol/jobs/route-paths.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { Filter } from '../../../protocol/records/filter.ts'
@@ -23,23 +24,16 @@ import { awaitApplied, type ReportDeps } from './reports.ts'
 
 export type RouteOperationDeps = ReportDeps & GroupNameDeps
 
-export interface CreateRouteRequest extends Pick<StoredRoute, 'name' | 'source' | 'target' | 'filter'> {
-  /** If true, the existing records are copied too. That is the default between two compacted topics, unless `fromEnd` is set. */
-  readonly fromStart: boolean
-  readonly fromEnd: boolean
-}
-
-export interface UpdateRouteRequest {
-  readonly name: string
-  /** Undefined keeps the filter. */
-  readonly filter: { readonly conditions: string[] } | undefined
-  readonly takeOwnership: boolean
-}
+type Named = Pick<StoredRoute, 'name'>
 
 const ROUTE_ID_BYTES = 8
 
-/** Creates a route, and resolves when it is durable. Resolves with false if an identical route exists. */
-export async function createRoute(context: RequestContext, broker: RouteOperationDeps, request: CreateRouteRequest): Promise<boolean> {
+/** Creates a route, and resolves when it is durable. Succeeds if an identical route exists. */
+export async function createRoute(
+  context: RequestContext,
+  broker: RouteOperationDeps,
+  request: CreateRouteRequest,
+): Promise<CreateRouteResponse> {
   const { name, source, target, filter, fromStart, fromEnd } = request
   const { access } = context
   broker.checkServing()
@@ -51,7 +45,7 @@ export async function createRoute(context: RequestContext, broker: RouteOperatio
   }
   Filter.from(filter)
   if (fromStart && fromEnd) throw invalidRequest('from_start and from_end cannot be combined')
-  const isCreated = await retryOnConflict(async () => {
+  const created = await retryOnConflict(async () => {
     await broker.catchUp.requireSync()
     const { image } = broker.view
     const existing = image.routes.get(name)
@@ -72,7 +66,7 @@ export async function createRoute(context: RequestContext, broker: RouteOperatio
     return true
   })
   await awaitApplied(broker, name)
-  return isCreated
+  return { created }
 }
 
 /** Throws unless the existing route does what the request asks for. */
@@ -156,18 +150,18 @@ export async function updateRoute(context: RequestContext, broker: RouteOperatio
   await awaitApplied(broker, name)
 }
 
-export async function pauseRoute(context: RequestContext, broker: RouteOperationDeps, name: string): Promise<void> {
+export async function pauseRoute(context: RequestContext, broker: RouteOperationDeps, { name }: Named): Promise<void> {
   await authorizedRoute(context, broker, name, 'stop')
   await setPaused(broker, name, true)
   await awaitApplied(broker, name)
 }
 
-export async function resumeRoute(context: RequestContext, broker: RouteOperationDeps, name: string): Promise<void> {
+export async function resumeRoute(context: RequestContext, broker: RouteOperationDeps, { name }: Named): Promise<void> {
   await authorizedRoute(context, broker, name, 'copy')
   await setPaused(broker, name, false)
 }
 
-export async function deleteRoute(context: RequestContext, broker: RouteOperationDeps, name: string): Promise<void> {
+export async function deleteRoute(context: RequestContext, broker: RouteOperationDeps, { name }: Named): Promise<void> {
   await retryOnConflict(async () => {
     const before = await authorizedRoute(context, broker, name, 'stop')
     // The warning about two routes ends with this one, but its copies stay in the target.

@@ -6,16 +6,6 @@
  */
 import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
-import { SCHEDULED_TOPIC } from '../../../protocol/naming/internal-topics.ts'
-import { isoOf } from '../../../protocol/text/times.ts'
-import type { AclOperation, Permission } from '../../access/access.ts'
-import type { RequestContext } from '../../access/request-context.ts'
-import { visibleTo } from '../../access/topic-visibility.ts'
-import { invalidRequest } from '../../limits/request-checks.ts'
-import type { NodeServices } from '../../membership/services.ts'
-import { formatBounds, parseBounds } from '../delayed-bounds.ts'
-import { formatId, parseId } from '../delayed-id.ts'
-import { mergePages } from '../delayed-pages.ts'
 import type {
   CancelDelayedRecordsRequest,
   CancelDelayedRecordsResponse,
@@ -25,10 +15,21 @@ import type {
   DelayedRecordFilter,
   ListDelayedRecordsRequest,
   ListDelayedRecordsResponse,
-} from '../delayed-requests.ts'
+} from '../../../protocol/gen/tidemark/v1/schedules.ts'
+import { SCHEDULED_TOPIC } from '../../../protocol/naming/internal-topics.ts'
+import { isoOf } from '../../../protocol/text/times.ts'
+import type { AclOperation, Permission } from '../../access/access.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { visibleTo } from '../../access/topic-visibility.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
+import type { NodeServices } from '../../membership/services.ts'
+import type { Sent } from '../../records/method.ts'
+import { formatBounds, parseBounds } from '../delayed-bounds.ts'
+import { formatId, parseId } from '../delayed-id.ts'
+import { mergePages } from '../delayed-pages.ts'
 import type { ScheduleShard } from '../schedule-shard.ts'
 import type { Schedules } from '../schedules.ts'
-import { cancelInShard, listInShard, type ShardCancellation } from '../shard-queries.ts'
+import { cancelInShard, listInShard } from '../shard-queries.ts'
 import { topicOf } from './delayed-records.ts'
 
 export type DelayedAdminDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'view'> & {
@@ -49,12 +50,16 @@ export async function countDelayedRecords(
     topic === '' ? { permissions: [], topicId: undefined } : await authorized(context, broker, 'describe', topic)
   const responses = await Promise.all(
     (await shardsOf(broker, onlyShard)).map((shard) =>
-      broker.schedules.atShard(context, shard, {
-        kind: 'read',
-        permissions,
-        local: (localShard) => ({ topics: countsIn(broker, localShard, topicId) }),
-        remote: (node) => node.countDelayedRecords({ topic, shard }),
-      }),
+      broker.schedules.atShard(
+        context,
+        shard,
+        'Schedules/CountDelayedRecords',
+        { topic, shard },
+        {
+          permissions,
+          local: (localShard) => ({ topics: countsIn(broker, localShard, topicId) }),
+        },
+      ),
     ),
   )
   const totals = new Map<string, DelayedRecordCount>(topic === '' ? [] : [[topic, { topic, waiting: 0, due: 0 }]])
@@ -70,7 +75,7 @@ export async function listDelayedRecords(
   context: RequestContext,
   broker: DelayedAdminDeps,
   request: ListDelayedRecordsRequest,
-): Promise<ListDelayedRecordsResponse> {
+): Promise<Sent<ListDelayedRecordsResponse>> {
   broker.checkServing()
   const { permissions, topicId } = await authorized(context, broker, 'read', request.topic)
   const limit = request.limit || PAGE_RECORDS_DEFAULT
@@ -78,12 +83,16 @@ export async function listDelayedRecords(
   const query = { topicId, filter: checkedFilter(request.filter), cursor: request.cursor === '' ? undefined : parseId(request.cursor) }
   const pages = await Promise.all(
     (await shardsOf(broker, request.shard)).map((shard) =>
-      broker.schedules.atShard(context, shard, {
-        kind: 'read',
-        permissions,
-        local: (localShard) => listInShard(localShard, { ...query, shard }, limit),
-        remote: (node) => node.listDelayedRecords({ ...request, shard }),
-      }),
+      broker.schedules.atShard(
+        context,
+        shard,
+        'Schedules/ListDelayedRecords',
+        { ...request, shard },
+        {
+          permissions,
+          local: (localShard) => listInShard(localShard, { ...query, shard }, limit),
+        },
+      ),
     ),
   )
   return mergePages(pages, limit)
@@ -112,8 +121,9 @@ export async function cancelDelayedRecords(
     const shardIds = ids.filter((id) => id.shard === shard)
     if (shard < (cursor?.shard ?? 0) || (ids.length > 0 && shardIds.length === 0)) continue
     const query = { shard, topicId, filter, cursor: cursor?.shard === shard ? cursor : undefined }
+    const forwarded = { ...request, shard, cursor: query.cursor === undefined ? '' : request.cursor }
     const step = await broker.schedules
-      .atShard<ShardCancellation>(context, shard, {
+      .atShard(context, shard, 'Schedules/CancelDelayedRecords', forwarded, {
         kind: request.dryRun ? 'read' : 'idempotent',
         permissions,
         local: async (localShard) => {
@@ -121,7 +131,6 @@ export async function cancelDelayedRecords(
           const result = await cancelInShard(localShard, { ...query, endOffset }, shardIds, request.dryRun)
           return { ...result, ...(isPreview && { bounds: formatBounds(new Map([[shard, endOffset]])) }) }
         },
-        remote: (node) => node.cancelDelayedRecords({ ...request, shard, cursor: query.cursor === undefined ? '' : request.cursor }),
         onIndeterminate: () => {
           total.lowerBound = !request.dryRun
         },

@@ -1,12 +1,16 @@
 /** Validates and stores delayed records. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import { BatchBuilder, type ProducerStamp } from '../../../protocol/records/batch-builder.ts'
+import type { DelayedRecord, DelayRecordsRequest, DelayRecordsResponse } from '../../../protocol/gen/tidemark/v1/schedules.ts'
+import { topicIdOf } from '../../../protocol/naming/ids.ts'
+import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import { DELAY_MAX_MS, DELAYED_RECORDS_MAX, delayTooLongError } from '../../../protocol/records/delays.ts'
 import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
+import { fromRecordMessage } from '../../../protocol/records/record-message.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { AccessServices } from '../../access/services.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
+import type { Sent } from '../../records/method.ts'
 import { refusalOf } from '../../records/new-records.ts'
 import { checkSchemas, type SchemaCheckDeps } from '../../records/schema-check.ts'
 import { headersWhenMoved, withoutReservedHeaders } from '../../records/reserved-headers.ts'
@@ -18,29 +22,17 @@ export type DelayedRecordsDeps = Pick<AccessServices, 'catchUp' | 'checkServing'
     readonly schedules: Schedules
   }
 
-/** A record with its due time: a delay from now, or a time in milliseconds since 1970. */
-export interface DelayedRecord extends Omit<WaitingRecord, 'topicId' | 'delayStartMs'> {
-  readonly due: { readonly afterMs: number } | { readonly atMs: number }
-  /** The delay that the application originally requested, if `due` was computed from it. Defaults to `due.afterMs`. */
-  readonly originalDelayMs?: number | undefined
-}
-
-export interface DelayRecordsRequest {
-  readonly topic: string
-  /** The expected topic id. If undefined, the topic is identified by name only. */
-  readonly topicId: string | undefined
-  /** The producer id and sequence number that deduplicate retries. If undefined, retries are not deduplicated. */
-  readonly producer: ProducerStamp | undefined
-  readonly records: readonly DelayedRecord[]
-}
-
 /**
  * Stores records for later delivery, and resolves with their due times once they are durable. If any record is invalid, rejects and stores
  * none of them.
  */
-export async function delayRecords(context: RequestContext, broker: DelayedRecordsDeps, request: DelayRecordsRequest): Promise<number[]> {
+export async function delayRecords(
+  context: RequestContext,
+  broker: DelayedRecordsDeps,
+  request: DelayRecordsRequest,
+): Promise<Sent<DelayRecordsResponse>> {
   broker.checkServing()
-  const { producer, records } = request
+  const records = request.records.map(decodeDelayed)
   context.access.check('write', 'topic', request.topic)
   if (records.length > DELAYED_RECORDS_MAX)
     throw invalidRequest(`${records.length} delayed records in one request, at most ${DELAYED_RECORDS_MAX} are allowed`, 'LIMIT_EXCEEDED')
@@ -48,7 +40,7 @@ export async function delayRecords(context: RequestContext, broker: DelayedRecor
   const overQuota = context.isForwarded ? undefined : broker.quotas.refusal(context)
   if (overQuota !== undefined) throw overQuota
   await broker.catchUp.ensurePartitions(request.topic, records)
-  const topic = await topicOf(broker, request)
+  const topic = await topicOf(broker, { topic: request.topic, topicId: topicIdOf(request.topicId) })
   if (!context.isForwarded) await checkSchemas(broker, topic, records)
   await broker.time.whenKnown()
   const { schedules } = broker
@@ -56,10 +48,10 @@ export async function delayRecords(context: RequestContext, broker: DelayedRecor
   const nowMs = schedules.nowMs() + broker.time.lagMaxMs
   const timed = records.map(({ due, originalDelayMs, ...sent }) => {
     const record = { ...sent, headers: withoutReservedHeaders(sent.headers) }
-    const dueMs = 'afterMs' in due ? nowMs + due.afterMs : due.atMs
+    const dueMs = due.$case === 'delayMs' ? nowMs + due.value : due.value
     if (dueMs - nowMs > DELAY_MAX_MS) throw delayTooLongError(dueMs)
     checkRecord(topic, record)
-    const delayMs = originalDelayMs ?? ('afterMs' in due ? due.afterMs : undefined)
+    const delayMs = originalDelayMs ?? (due.$case === 'delayMs' ? due.value : undefined)
     if (delayMs !== undefined && delayMs > Math.min(DELAY_MAX_MS, dueMs))
       throw invalidRequest(
         `the original delay of a record is ${delayMs} ms: it must be at most ten years, and begin after 1970`,
@@ -67,21 +59,27 @@ export async function delayRecords(context: RequestContext, broker: DelayedRecor
       )
     return { ...record, topicId: topic.topicId, dueMs, delayStartMs: delayMs === undefined ? undefined : dueMs - delayMs }
   })
-  if (timed.length === 0) return []
-  const dueTimes = await schedules.store({ topic: topic.name, topicId: topic.topicId, producer, records: timed }, context)
+  if (timed.length === 0) return { dueMs: [] }
+  const response = await schedules.store(context, { ...request, topicId: Buffer.from(topic.topicId, 'base64url') }, timed)
   if (!context.isForwarded)
     broker.quotas.count(
       'producer_byte_rate',
       context,
       timed.reduce((sum, record) => sum + bytesOf(record), 0),
     )
-  return dueTimes
+  return response
+}
+
+function decodeDelayed({ record, partition, due, originalDelayMs }: DelayedRecord, at: number) {
+  if (record === undefined || due === undefined)
+    throw invalidRequest(`delayed record ${at} has no ${record === undefined ? 'record' : 'time'}`)
+  return { ...fromRecordMessage(record), partition, due, originalDelayMs }
 }
 
 /** Looks up the target topic. Throws if it does not exist, is internal, or has an id other than the given `topicId`. */
 export async function topicOf(
   { view, catchUp }: Pick<NodeServices, 'catchUp' | 'view'>,
-  { topic, topicId }: Pick<DelayRecordsRequest, 'topic' | 'topicId'>,
+  { topic, topicId }: { readonly topic: string; readonly topicId: string | undefined },
 ): Promise<TopicMetadata> {
   if (isInternalTopic(topic)) throw invalidRequest(`topic ${topic} is internal: only tidemark writes to it`)
   const known = view.image.topics.get(topic)

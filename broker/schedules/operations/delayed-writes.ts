@@ -2,10 +2,10 @@
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { DELAYED_RECORDS_MAX } from '../../../protocol/records/delays.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import { toRecordMessage } from '../../../protocol/records/record-message.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { NewRecord, WrittenRecord } from '../../records/topic-writer.ts'
-import type { DelayedRecordsDeps } from './delayed-records.ts'
-import { delayRecords } from './delayed-records.ts'
+import { type DelayedRecordsDeps, delayRecords } from './delayed-records.ts'
 
 /** Stores records that have a due time. Resolves with one result per record, in order. */
 export async function writeDelayed(
@@ -17,9 +17,14 @@ export async function writeDelayed(
   const results: WrittenRecord[] = []
   for (let from = 0; from < records.length; from += DELAYED_RECORDS_MAX) {
     const part = records.slice(from, from + DELAYED_RECORDS_MAX)
-    const delayed = part.map(({ due, ...record }) => ({ ...record, due: { atMs: due?.atMs ?? 0 }, originalDelayMs: due?.delayMs }))
-    const request = { topic: topic.name, topicId: topic.topicId, producer: undefined, records: delayed }
-    const dueTimes = await delayRecords(context, broker, request).catch(delayError)
+    const delayed = part.map(({ due, partition, ...record }) => ({
+      record: toRecordMessage(record),
+      partition,
+      due: { $case: 'deliverAtMs', value: due?.atMs ?? 0 } as const,
+      originalDelayMs: due?.delayMs,
+    }))
+    const request = { topic: topic.name, topicId: Buffer.from(topic.topicId, 'base64url'), baseSequence: 0, records: delayed }
+    const dueTimes = await delayRecords(context, broker, request).then(({ dueMs }) => dueMs, delayError)
     for (const index of part.keys())
       results.push({
         partition: undefined,

@@ -1,13 +1,16 @@
 /** Schedule administration: create, change, list and preview. */
+import * as wire from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import { scheduleNameProblem } from '../../../protocol/naming/names.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
+import type { Sent } from '../../records/method.ts'
 import { checkSchemas, type SchemaCheckDeps } from '../../records/schema-check.ts'
 import { checkUnambiguous } from '../cron-ambiguity.ts'
 import { nextRun } from '../cron.ts'
-import { recordOf, type ScheduleChange, type ScheduleDefinition, type ScheduleDescription } from '../recurring.ts'
+import { recordOf, type ScheduleChange, type ScheduleDefinition } from '../recurring.ts'
 import { redacted } from '../schedule-access.ts'
+import { definitionOf } from '../schedule-records.ts'
 import type { Schedules } from '../schedules.ts'
 import { checkRecord, topicOf } from './delayed-records.ts'
 
@@ -19,34 +22,46 @@ export type ScheduleOperationDeps = Pick<NodeServices, 'catchUp' | 'checkServing
 const CRON_LENGTH_MAX = 1000
 const PREVIEW_RUNS_MAX = 5
 
-/**
- * Creates, changes or deletes a schedule. Resolves once the change is durable, with the updated schedule, or with undefined if it was
- * deleted.
- */
+export const CHANGE_KINDS: ReadonlyMap<wire.ScheduleAction, Exclude<ScheduleChange['kind'], 'create'>> = new Map([
+  [wire.ScheduleAction.PAUSE, 'pause'],
+  [wire.ScheduleAction.RESUME, 'resume'],
+  [wire.ScheduleAction.DELETE, 'delete'],
+  [wire.ScheduleAction.RUN_NOW, 'run-now'],
+  [wire.ScheduleAction.ADOPT, 'adopt'],
+])
+
+export async function createSchedule(
+  context: RequestContext,
+  broker: ScheduleOperationDeps,
+  request: wire.CreateScheduleRequest,
+): Promise<Sent<wire.ChangeScheduleResponse>> {
+  broker.checkServing()
+  const { schedule, replace } = request
+  if (schedule === undefined) throw invalidRequest('the request has no schedule field')
+  const definition = await validated(context, broker, definitionOf(schedule))
+  return broker.schedules.change(context, { kind: 'create', name: schedule.name, definition, replace }, 'Schedules/CreateSchedule', request)
+}
+
 export async function changeSchedule(
   context: RequestContext,
   broker: ScheduleOperationDeps,
-  request: ScheduleChange,
-): Promise<ScheduleDescription | undefined> {
+  request: wire.ChangeScheduleRequest,
+): Promise<Sent<wire.ChangeScheduleResponse>> {
   broker.checkServing()
-  const { access } = context
-  const { schedules } = broker
-  const change = request.kind === 'create' ? { ...request, definition: await validated(context, broker, request.definition) } : request
-  const changed = await schedules.change(change, context)
-  return changed && redacted(access, changed)
+  const { name, action, changeId } = request
+  const kind = CHANGE_KINDS.get(action)
+  if (kind === undefined) throw invalidRequest(`unknown schedule action ${action}`)
+  return broker.schedules.change(context, { kind, name, changeId }, 'Schedules/ChangeSchedule', request)
 }
 
 /** Lists the schedules whose topic the caller may describe, sorted by name. */
 export async function listSchedules(
   { access, isForwarded }: RequestContext,
   broker: ScheduleOperationDeps,
-): Promise<readonly ScheduleDescription[]> {
+): Promise<Sent<wire.Schedule[]>> {
   broker.checkServing()
-  const all = await broker.schedules.list(isForwarded)
-  return all
-    .filter(({ topic }) => access.allows('describe', 'topic', topic))
-    .map((schedule) => redacted(access, schedule))
-    .sort((a, b) => (a.name < b.name ? -1 : 1))
+  const visible = (await broker.schedules.list(isForwarded)).filter(({ topic }) => access.allows('describe', 'topic', topic))
+  return visible.map((schedule) => redacted(access, schedule)).sort((a, b) => (a.name < b.name ? -1 : 1))
 }
 
 /**
@@ -56,17 +71,17 @@ export async function listSchedules(
 export async function previewSchedule(
   { access }: RequestContext,
   broker: ScheduleOperationDeps,
-  { topic, cron, zone, allowMissingTopic }: Pick<ScheduleDefinition, 'topic' | 'cron' | 'zone'> & { readonly allowMissingTopic?: boolean },
-): Promise<number[]> {
+  { topic, cron, zone, allowMissingTopic }: wire.PreviewScheduleRequest,
+): Promise<wire.PreviewScheduleResponse> {
   broker.checkServing()
   access.check('write', 'topic', topic)
   checkCron(cron)
   checkUnambiguous({ cron, zone })
-  if (allowMissingTopic !== true) await topicOf(broker, { topic, topicId: undefined })
+  if (!allowMissingTopic) await topicOf(broker, { topic, topicId: undefined })
   const times: number[] = []
   let next = nextRun(cron, zone || 'UTC', broker.time.atMost())
   for (; next !== undefined && times.length < PREVIEW_RUNS_MAX; next = nextRun(cron, zone || 'UTC', next)) times.push(next)
-  return times
+  return { timesMs: times }
 }
 
 /** Validates the definition now, because there is no caller to report an error to when the schedule runs. */

@@ -10,12 +10,8 @@ import { type MatchedRequest, matchRequest } from '../endpoints.ts'
 import { REQUEST_TIMEOUT_MS, type Registry, type RegistryResult } from '../registry.ts'
 import { RegistryError, responseTo } from '../registry-errors.ts'
 
-export interface RemoteRegistry {
-  callRegistry(request: RegistryRequest): Promise<RegistryResult>
-}
-
 export interface RegistryDeps extends AccessServices {
-  readonly router: Router<RemoteRegistry>
+  readonly router: Router
   readonly registry: Registry
 }
 
@@ -58,16 +54,11 @@ async function route(caller: Caller, broker: RegistryDeps, matched: MatchedReque
   if (!view.image.topics.has(SCHEMAS_TOPIC))
     await router.retry(caller, router.failoverMs, () => (kind === 'idempotent' ? registry.create() : catchUp.requireSync()))
   if (!view.image.topics.has(SCHEMAS_TOPIC)) return registry.handleEmpty(caller, matched)
-  return router.toLeader(
-    caller,
-    { topic: SCHEMAS_TOPIC, partition: 0 },
-    {
-      kind,
-      permissions,
-      retryMs: router.failoverMs,
-      timeoutMs: 2 * REQUEST_TIMEOUT_MS,
-      local: () => registry.handle(caller, matched),
-      remote: (node) => node.callRegistry(request),
-    },
-  )
+  return router.callLeader(caller, { topic: SCHEMAS_TOPIC, partition: 0 }, 'Schemas/CallRegistry', request, {
+    kind,
+    permissions,
+    retryMs: router.failoverMs,
+    timeoutMs: 2 * REQUEST_TIMEOUT_MS,
+    local: () => registry.handle(caller, matched),
+  })
 }

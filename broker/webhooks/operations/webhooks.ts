@@ -4,6 +4,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Owned } from '../../../controller/metadata/owners.ts'
 import type { StoredSubscription } from '../../../controller/metadata/webhooks.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import * as wire from '../../../protocol/gen/tidemark/v1/push.ts'
 import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/naming/names.ts'
 import { WEBHOOK_DEFAULTS } from '../../../protocol/settings/webhook-defaults.ts'
@@ -20,31 +21,23 @@ import type { JobsDeps } from '../../queues/operations/jobs.ts'
 import { beginAtEnd, retryNow } from '../../queues/operations/jobs.ts'
 import { findQueue, type ResetQueuesDeps, resetQueue } from '../../queues/operations/reset-queues.ts'
 import { WEBHOOK_ADMIN_WORKER } from '../../queues/webhook-queues.ts'
+import type { Sent } from '../../records/method.ts'
 import type { Router } from '../../records/router.ts'
 import { checkGroupUnused, type GroupNameDeps, precheckGroup } from '../../routes/group-names.ts'
-import type { WebhookProgress } from '../delivery.ts'
 import { Destinations } from '../destinations.ts'
 import { Filter } from '../../../protocol/records/filter.ts'
-import type { WebhookAttempt } from '../history.ts'
 import { isHeaderName } from '../message.ts'
 import { blockedReason, ownerProblem, webhookPermissions } from '../permissions.ts'
 import { FORMER_SECRET_MS, formatSecret, parseSecret } from '../signature.ts'
 import type { Webhooks } from '../webhooks.ts'
 
-export type WebhookOperationDeps = { readonly webhooks: Webhooks; readonly router: Router<RemoteWebhooks> } & Pick<
-  NodeServices,
-  'controller'
-> &
+export type WebhookOperationDeps = { readonly webhooks: Webhooks; readonly router: Router } & Pick<NodeServices, 'controller'> &
   Pick<AccessServices, 'guard'> &
   GroupNameDeps &
   ResetQueuesDeps &
   JobsDeps
 
-/** The webhook operations of another node. */
-export interface RemoteWebhooks {
-  /** The node's delivery progress for one webhook, or for all if `name` is empty. */
-  listSubscriptions(name: string): Promise<readonly WebhookDescription[]>
-}
+type Named = Pick<wire.PushSubscription, 'name'>
 
 const URL_LENGTH_MAX = 2000
 const HEADERS_MAX = 20
@@ -60,79 +53,21 @@ const SECRET_BYTES = 32
 
 const PROGRESS_TIMEOUT_MS = 5000
 
-export interface WebhookSettings {
-  /** The webhook's name, which is also the group id of its queue. */
-  readonly name: string
-  readonly topic: string
-  readonly url: string
-  readonly filter: readonly string[]
-  readonly headers: Readonly<Record<string, string>>
-  /** The maximum number of concurrent requests per node. For this field and the next three, 0 selects the default. */
-  readonly concurrency: number
-  readonly attemptsMax: number
-  readonly timeoutMs: number
-  readonly backoffMs: number
-}
-
-export interface CreateWebhookRequest {
-  readonly subscription: WebhookSettings
-  /** The secret with which requests are signed. If empty, the node generates one. */
-  readonly secret: string
-  /** If true, the topic's existing records are delivered too, not only new ones. */
-  readonly fromStart: boolean
-  /** What to do if the group already has a queue on the topic, such as that of a deleted webhook. */
-  readonly existingQueue: 'continue' | 'reset' | 'refuse'
-}
-
-/** A change to a webhook's settings. Undefined fields keep their current values. */
-export interface UpdateWebhookRequest {
-  readonly name: string
-  readonly url?: string | undefined
-  readonly filter?: readonly string[] | undefined
-  /** Headers to add or replace. An empty value removes the header. */
-  readonly headers: Readonly<Record<string, string>>
-  readonly concurrency?: number | undefined
-  readonly attemptsMax?: number | undefined
-  readonly timeoutMs?: number | undefined
-  readonly backoffMs?: number | undefined
-  /** A new signing secret. If empty, the secret is unchanged. */
-  readonly newSecret: string
-  readonly takeOwnership?: boolean | undefined
-  /** Fails instead of discarding a header that `headers` does not name. */
-  readonly requireHeaders?: boolean | undefined
-}
-
-export interface CreatedWebhook {
-  readonly subscription: WebhookSettings
-  /** The signing secret. Empty if an identical webhook already existed and the request did not contain its secret. */
-  readonly secret: string
-}
-
-export interface WebhookDescription {
-  readonly subscription: WebhookSettings
-  readonly owner: string
-  readonly paused: boolean
-  /** The reason why delivery has stopped on all nodes. Empty if it has not. */
-  readonly trouble: string
-  readonly nodes: readonly WebhookProgress[]
-}
-
 /** Creates a webhook, and resolves when it is durable. All matching records that are produced after that are delivered. */
 export async function createWebhook(
   context: RequestContext,
   broker: WebhookOperationDeps,
-  request: CreateWebhookRequest,
-): Promise<CreatedWebhook> {
+  request: wire.CreateSubscriptionRequest,
+): Promise<wire.CreateSubscriptionResponse> {
   broker.checkServing()
-  const { subscription: requested, secret } = request
-  const { name, topic } = requested
-  authorize(context.access, webhookPermissions(requested))
+  const settings = settingsOf(request)
+  const { name, topic } = settings
+  authorize(context.access, webhookPermissions(settings))
   validateGroupId(name)
   if (isInternalTopic(topic)) throw invalidRequest(`cannot create a webhook for the internal topic ${topic}`)
   await broker.catchUp.ensureTopics([topic])
   if (!broker.view.image.topics.has(topic)) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
-  const given = secret === '' ? undefined : parseSecret(secret)
-  const settings = withDefaults(requested)
+  const given = request.secret === '' ? undefined : parseSecret(request.secret)
   checkSettings(broker, settings)
   return retryOnConflict(async () => {
     const existing = await findWebhook(broker, name)
@@ -144,7 +79,7 @@ export async function createWebhook(
       })
     }
     await checkGroupUnused(broker, 'webhook', name)
-    await prepareQueue(context, broker, request)
+    await prepareQueue(context, broker, { topic, group: name }, request)
     const created = {
       ...settings,
       secret: given ?? broker.runtime.random.bytes(SECRET_BYTES),
@@ -159,11 +94,14 @@ export async function createWebhook(
 }
 
 /** Sets the position at which a new webhook starts. */
-async function prepareQueue(context: RequestContext, broker: WebhookOperationDeps, request: CreateWebhookRequest): Promise<void> {
-  const { subscription, fromStart, existingQueue } = request
-  const queue = { topic: subscription.topic, group: subscription.name }
-  if (existingQueue !== 'continue' && (await findQueue(context, broker, queue, [])).queues.length > 0) {
-    if (existingQueue === 'refuse')
+async function prepareQueue(
+  context: RequestContext,
+  broker: WebhookOperationDeps,
+  queue: { readonly topic: string; readonly group: string },
+  { fromStart, existingQueue = wire.ExistingQueue.CONTINUE }: wire.CreateSubscriptionRequest,
+): Promise<void> {
+  if (existingQueue !== wire.ExistingQueue.CONTINUE && (await findQueue(context, broker, queue, [])).queues.length > 0) {
+    if (existingQueue !== wire.ExistingQueue.RESET)
       throw invalidRequest(`group ${queue.group} already has a queue on topic ${queue.topic}`, 'NON_EMPTY_GROUP')
     await resetQueue(context, broker, { ...queue, partitions: [], target: { kind: fromStart ? 'earliest' : 'latest' }, isDryRun: false })
   }
@@ -174,14 +112,15 @@ async function prepareQueue(context: RequestContext, broker: WebhookOperationDep
 export async function validateWebhook(
   context: RequestContext,
   broker: WebhookOperationDeps,
-  { subscription, secret }: CreateWebhookRequest,
-): Promise<{ readonly changedHeaders: string[]; readonly secretChanged: boolean }> {
+  request: wire.ValidateSubscriptionRequest,
+): Promise<wire.ValidateSubscriptionResponse> {
   broker.checkServing()
-  const { name, headers } = subscription
-  authorize(context.access, webhookPermissions(subscription))
+  const settings = settingsOf(request)
+  const { name, headers } = settings
+  authorize(context.access, webhookPermissions(settings))
   validateGroupId(name)
-  checkSettings(broker, withDefaults(subscription))
-  const given = secret === '' ? undefined : parseSecret(secret)
+  checkSettings(broker, settings)
+  const given = request.secret === '' ? undefined : parseSecret(request.secret)
   const existing = await findWebhook(broker, name)
   if (existing === undefined) {
     await precheckGroup(broker, 'webhook', name)
@@ -201,12 +140,12 @@ function isSameSecret(one: string | Buffer, other: string | Buffer): boolean {
   return timingSafeEqual(hash('sha256', one, 'buffer'), hash('sha256', other, 'buffer'))
 }
 
-function withDefaults(requested: WebhookSettings): WebhookSettings & Pick<StoredSubscription, 'filter' | 'headers'> {
-  const { concurrency, attemptsMax, timeoutMs, backoffMs } = requested
+/** Returns the requested settings, with the default for each number that is 0. */
+function settingsOf({ subscription }: wire.ValidateSubscriptionRequest): wire.PushSubscription {
+  if (subscription === undefined) throw invalidRequest('the request has no subscription field')
+  const { concurrency, attemptsMax, timeoutMs, backoffMs } = subscription
   return {
-    ...requested,
-    filter: [...requested.filter],
-    headers: { ...requested.headers },
+    ...subscription,
     concurrency: concurrency || WEBHOOK_DEFAULTS.concurrency,
     attemptsMax: attemptsMax || WEBHOOK_DEFAULTS.attemptsMax,
     timeoutMs: timeoutMs || WEBHOOK_DEFAULTS.timeoutMs,
@@ -217,15 +156,15 @@ function withDefaults(requested: WebhookSettings): WebhookSettings & Pick<Stored
 export async function updateWebhook(
   context: RequestContext,
   broker: WebhookOperationDeps,
-  request: UpdateWebhookRequest,
-): Promise<WebhookSettings> {
+  request: wire.UpdateSubscriptionRequest,
+): Promise<wire.UpdateSubscriptionResponse> {
   broker.checkServing()
   const after = await change(context, broker, request.name, (before) => {
     const changed = updated(broker, before, request)
     checkSettings(broker, changed)
     return { ...changed, ...(request.takeOwnership === true ? ownerOf(context) : ownerAfterUpdate(context, broker, before, changed)) }
   })
-  return redact(after)
+  return { subscription: redact(after) }
 }
 
 /**
@@ -248,21 +187,21 @@ function ownerAfterUpdate(
   return ownerOf(context)
 }
 
-export async function deleteWebhook(context: RequestContext, broker: WebhookOperationDeps, name: string): Promise<void> {
+export async function deleteWebhook(context: RequestContext, broker: WebhookOperationDeps, { name }: Named): Promise<void> {
   broker.checkServing()
   await change(context, broker, name, () => undefined)
   // Clear the group's paused state, so that a new webhook with this name does not start paused.
   if (groupConfigOf(broker.view.image, name).paused) await setPaused(broker, name, false)
 }
 
-export async function pauseWebhook(context: RequestContext, broker: WebhookOperationDeps, name: string): Promise<void> {
+export async function pauseWebhook(context: RequestContext, broker: WebhookOperationDeps, { name }: Named): Promise<void> {
   broker.checkServing()
   await authorizedWebhook(context, broker, name)
   await setPaused(broker, name, true)
 }
 
 /** Resumes a paused webhook. Also ends the retry backoffs of its records, and resets its circuit breaker on every node. */
-export async function resumeWebhook(context: RequestContext, broker: WebhookOperationDeps, name: string): Promise<void> {
+export async function resumeWebhook(context: RequestContext, broker: WebhookOperationDeps, { name }: Named): Promise<void> {
   broker.checkServing()
   const { topic } = await authorizedWebhook(context, broker, name)
   await setPaused(broker, name, false)
@@ -271,18 +210,22 @@ export async function resumeWebhook(context: RequestContext, broker: WebhookOper
 }
 
 /** Sends a test request without a record, and resolves with the result. */
-export async function testWebhook(context: RequestContext, broker: WebhookOperationDeps, name: string): Promise<WebhookAttempt> {
+export async function testWebhook(
+  context: RequestContext,
+  broker: WebhookOperationDeps,
+  { name }: Named,
+): Promise<wire.TestSubscriptionResponse> {
   broker.checkServing()
   const webhook = await authorizedWebhook(context, broker, name)
-  return broker.webhooks.test(webhook)
+  return { attempt: await broker.webhooks.test(webhook) }
 }
 
 /** Returns the webhook `name` or, if `name` is empty, all webhooks that the caller may describe, sorted by name. */
 export async function listWebhooks(
   context: RequestContext,
   broker: WebhookOperationDeps,
-  name: string,
-): Promise<readonly WebhookDescription[]> {
+  { name }: Named,
+): Promise<Sent<wire.ListSubscriptionsResponse>> {
   broker.checkServing()
   const { access, isForwarded } = context
   if (name !== '') access.check('describe', 'group', name)
@@ -295,41 +238,30 @@ export async function listWebhooks(
   )
   if (requested.length === 0) {
     if (name !== '') throw unknownWebhook(name)
-    return []
+    return { subscriptions: [] }
   }
   const progress = await progressOf(context, broker, name)
-  return requested
+  const subscriptions = requested
     .sort((a, b) => (a.name < b.name ? -1 : 1))
     .map((webhook) => ({
       subscription: redact(webhook),
       owner: webhook.owner,
       paused: groupConfigOf(image, webhook.name).paused,
       trouble: blockedReason(broker.guard, image, webhook) ?? '',
-      nodes: progress.get(webhook.name) ?? [],
+      nodes: progress.get(webhook.name)?.flatMap(({ nodes }) => nodes) ?? [],
     }))
+  return { subscriptions }
 }
 
 /** Collects the statistics of all nodes, keyed by webhook name. A node that does not respond is omitted. */
-async function progressOf(
-  context: RequestContext,
-  broker: WebhookOperationDeps,
-  requested: string,
-): Promise<ReadonlyMap<string, WebhookProgress[]>> {
-  const { config, view, webhooks, router } = broker
+async function progressOf(context: RequestContext, { config, view, webhooks, router }: WebhookOperationDeps, name: string) {
   const others = [...view.image.nodes.values()].filter(({ nodeId, fenced }) => !context.isForwarded && nodeId !== config.nodeId && !fenced)
   const responses = await Promise.allSettled(
-    [config, ...others].map(({ nodeId }) =>
-      router.toNode(context, nodeId, {
-        kind: 'read',
-        timeoutMs: PROGRESS_TIMEOUT_MS,
-        local: () => webhooks.progress.map(({ name, progress }) => ({ name, nodes: [progress] })),
-        remote: async (node) =>
-          (await node.listSubscriptions(requested)).map((one) => ({ name: one.subscription.name, nodes: [...one.nodes] })),
-      }),
-    ),
+    others.map(({ nodeId }) => router.callNode(context, nodeId, 'Push/ListSubscriptions', { name }, { timeoutMs: PROGRESS_TIMEOUT_MS })),
   )
-  const found = responses.flatMap((response) => (response.status === 'fulfilled' ? response.value : []))
-  return new Map([...Map.groupBy(found, ({ name }) => name)].map(([name, entries]) => [name, entries.flatMap(({ nodes }) => nodes)]))
+  const own = webhooks.progress.map((one) => ({ subscription: one, nodes: [one.progress] }))
+  const reported = responses.flatMap((response) => (response.status === 'fulfilled' ? response.value.subscriptions : []))
+  return Map.groupBy([...own, ...reported], ({ subscription }) => subscription?.name)
 }
 
 /**
@@ -363,7 +295,7 @@ function topicAlias(webhook: string): string {
   return `the topic of webhook ${JSON.stringify(webhook)}`
 }
 
-function updated(broker: WebhookOperationDeps, before: StoredSubscription, request: UpdateWebhookRequest): StoredSubscription {
+function updated(broker: WebhookOperationDeps, before: StoredSubscription, request: wire.UpdateSubscriptionRequest): StoredSubscription {
   // Drop the stored headers if the URL's origin changes, because they may contain credentials for the old origin.
   const isNewOrigin = request.url !== undefined && URL.parse(request.url)?.origin !== URL.parse(before.url)?.origin
   const discarded = isNewOrigin ? Object.keys(before.headers).filter((header) => !Object.hasOwn(request.headers, header)) : []
@@ -375,7 +307,7 @@ function updated(broker: WebhookOperationDeps, before: StoredSubscription, reque
   return {
     ...before,
     url: request.url ?? before.url,
-    filter: [...(request.filter ?? before.filter)],
+    filter: request.filter?.conditions ?? before.filter,
     headers: Object.fromEntries(headers),
     concurrency: request.concurrency || before.concurrency,
     attemptsMax: request.attemptsMax || before.attemptsMax,
@@ -392,7 +324,7 @@ async function findWebhook(broker: WebhookOperationDeps, name: string): Promise<
 }
 
 /** Validates the settings now, because during delivery there is no caller to report an error to. */
-function checkSettings({ config }: WebhookOperationDeps, { url, filter, headers, ...numbers }: WebhookSettings): void {
+function checkSettings({ config }: WebhookOperationDeps, { url, filter, headers, ...numbers }: wire.PushSubscription): void {
   if (url.length > URL_LENGTH_MAX)
     throw invalidRequest(`the webhook URL has ${url.length} characters, at most ${URL_LENGTH_MAX} are allowed`)
   new Destinations(config.pushAllow).check(url)
@@ -416,14 +348,14 @@ function checkHeader(name: string, value: string): void {
 }
 
 /** Returns the webhook's settings without the secrets and the header values. */
-function redact(stored: StoredSubscription): WebhookSettings {
+function redact(stored: wire.PushSubscription): wire.PushSubscription {
   const { name, topic, url, filter, headers, concurrency, attemptsMax, timeoutMs, backoffMs } = stored
   const hidden = Object.fromEntries(Object.keys(headers).map((header) => [header, '']))
   return { name, topic, url, filter, headers: hidden, concurrency, attemptsMax, timeoutMs, backoffMs }
 }
 
-function isSame(existing: StoredSubscription, requested: WebhookSettings): boolean {
-  const asText = (one: WebhookSettings): string => JSON.stringify({ ...redact(one as StoredSubscription), headers: one.headers })
+function isSame(existing: StoredSubscription, requested: wire.PushSubscription): boolean {
+  const asText = (one: wire.PushSubscription): string => JSON.stringify({ ...redact(one), headers: one.headers })
   return asText(existing) === asText(requested)
 }
 

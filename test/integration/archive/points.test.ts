@@ -5,6 +5,7 @@ import { PointParticipant } from '../../../broker/archive/points/point-participa
 import { ScheduleShard } from '../../../broker/schedules/schedule-shard.ts'
 import type { RestoreClusterOptions, Tidemark } from '../../../client/index.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { numbers } from '../cluster-support.ts'
 import { recordLog } from '../tls-support.ts'
 import { type Deployment, OPEN_NODE, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
@@ -338,7 +339,14 @@ it('stops within its limit while the store hangs, and reports the records that a
 })
 
 it('warns about an old point, with the reason', () => {
-  const point = { number: 1, timeMs: 1000, currentMs: 1000, ageMs: HOUR_MS, behind: true, error: new TidemarkError('UNAVAILABLE', 'why') }
+  const point = {
+    number: 1,
+    timeMs: 1000,
+    currentMs: 1000,
+    ageMs: HOUR_MS,
+    behind: true,
+    error: toErrorDetail(new TidemarkError('UNAVAILABLE', 'why')),
+  }
   expect(pointWarnings({ ...point, behind: false })).toEqual([])
   expect(pointWarnings(point)).toEqual([
     { code: 'RESTORE_POINT_OLD', message: expect.stringContaining('the newest restore point is from 1970-01-01T00:00:01.000Z: why') },
