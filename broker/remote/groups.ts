@@ -1,15 +1,11 @@
 /** The calls that the router forwards for the groups. */
 import type { RemoteGroups } from '../groups/operations/groups.ts'
-import type { RemoteTransactionAdmin } from '../transactions/operations/admin.ts'
-import type { RemoteTransactions } from '../transactions/remote-transactions.ts'
-import { remoteTransactions } from './remote-transactions.ts'
 import { decodeCommittedOffsets, encodeFetchOffsetsRequest } from '../api/groups-codec.ts'
-import { remoteTransactionAdmin } from '../api/transaction-admin-codec.ts'
 import type { RemoteNode } from '../records/remote-node.ts'
 
 type NodeCall = RemoteNode['call']
 
-export type Remote = RemoteTransactions & RemoteTransactionAdmin & RemoteGroups
+export type Remote = RemoteGroups
 
 export function remoteCalls(call: NodeCall): Remote {
   return {
@@ -17,7 +13,5 @@ export function remoteCalls(call: NodeCall): Remote {
       return decodeCommittedOffsets(await call('Groups/FetchOffsets', encodeFetchOffsetsRequest(request)))
     },
     listGroups: () => call('Groups/ListGroups', { states: [] }),
-    ...remoteTransactions(call),
-    ...remoteTransactionAdmin(call),
   }
 }

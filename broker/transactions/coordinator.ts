@@ -5,6 +5,7 @@
  * producer now. Permissions are checked in `operations/`.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { EndTransactionResponse } from '../../protocol/gen/tidemark/v1/transactions.ts'
 import { TRANSACTION_EPOCH_MAX } from '../../protocol/transactions/limits.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { nextTurn } from '../../runtime/turns.ts'
@@ -20,7 +21,6 @@ import type { Inquiry, ProducerEpoch, Resolution } from './markers.ts'
 import type { Participants } from './participants.ts'
 import { checkProducerLimit, evictionFraction, type ProducerKind } from './producer-limit.ts'
 import type { EndCause, ProducerRecord, TransactionalProducer, TransactionOutcome } from './producer-records.ts'
-import type { EndedTransaction } from './remote-transactions.ts'
 import { type ShardStep, TransactionShard, type TransactionShardParts } from './transaction-shard.ts'
 import { libraryId, shardOfId, shardOfProducer } from './transactional-ids.ts'
 
@@ -161,7 +161,7 @@ export class TransactionCoordinator {
   }
 
   /** Ends a transaction of the client library. */
-  async endLibrary(principal: string, request: decisions.LibraryEndRequest): Promise<Omit<EndedTransaction, 'coordinatorId'>> {
+  async endLibrary(principal: string, request: decisions.LibraryEndRequest): Promise<EndTransactionResponse> {
     const id = libraryId(request.producerId)
     const shard = this.#shardOfId(id)
     const result = await shard.changeWhenComplete(id, (producer) => {
@@ -171,7 +171,8 @@ export class TransactionCoordinator {
     })
     const complete = await shard.whenComplete(id)
     if (TidemarkError.is(result)) throw result
-    return { nextEpoch: result.next.epoch, complete, abortCause: result.marker.committed ? '' : result.cause }
+    const abortCause = result.marker.committed ? '' : result.cause
+    return { nextEpoch: result.next.epoch, complete, abortCause, coordinatorId: this.#parts.config.nodeId }
   }
 
   /** Answers a participant that has an open transaction. */

@@ -1,36 +1,10 @@
 /** Describes transactions for operators: a producer as its coordinator knows it, and the open transactions of a partition. */
+import type { PartitionTransaction, TransactionDescription } from '../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import type { TransactionState } from '../../protocol/transactions/states.ts'
 import { type Access, CLUSTER_NAME } from '../access/access.ts'
 import type { Partition } from '../partitions/partition.ts'
-import type { Participant } from './participants.ts'
+import { type Participant, toParticipantSets } from './participants.ts'
 import type { TransactionalProducer } from './producer-records.ts'
-
-/** `transaction_admin.proto` documents the fields. */
-export interface TransactionDescription {
-  readonly transactionalId: string
-  readonly producerId: number
-  readonly epoch: number
-  readonly owner: string
-  readonly state: string
-  readonly ageMs: number
-  readonly timeoutMs: number
-  readonly participants: readonly Participant[]
-  readonly participantCount: number
-  readonly lastOutcome: string
-  readonly lastCause: string
-  readonly coordinatorId: number
-}
-
-export interface PartitionTransaction {
-  readonly topic: string
-  readonly partition: number
-  readonly producerId: number
-  readonly epoch: number
-  readonly firstOffset: number
-  readonly ageMs: number
-  readonly lastStableOffset: number
-  readonly highWatermark: number
-}
 
 export function stateOf({ state, outcome }: TransactionalProducer): TransactionState {
   if (state === 'empty' || state === 'open') return state
@@ -68,7 +42,7 @@ export function describeProducer(
     state: stateOf(producer),
     ageMs: state === 'open' || state === 'ending' ? ageOf(startedMs, nowMs) : 0,
     timeoutMs,
-    participants: participants.filter(isVisible),
+    participants: toParticipantSets(participants.filter(isVisible)),
     participantCount: participants.length,
     lastOutcome: outcome === undefined ? '' : outcome.marker.committed ? 'committed' : 'aborted',
     lastCause: outcome?.cause ?? '',

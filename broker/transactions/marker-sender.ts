@@ -1,17 +1,16 @@
 /** Delivers the outcome of a transaction to its participants, and retries until each has committed it. */
 import { topicById } from '../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { backoffMs, sleep } from '../../protocol/retry.ts'
 import type { TaskSubject } from '../limits/failing-tasks.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { LONG_POLL_GRACE_MS, type Router, type Target, THIS_NODE } from '../records/router.ts'
 import type { Marker } from './markers.ts'
 import { fromParticipantSets, type Participant, toParticipantSets } from './participants.ts'
-import { MARKER_TIMEOUT_MS, type WriteMarkersDeps, writeMarkers } from './write-markers.ts'
-import type { RemoteTransactions } from './remote-transactions.ts'
+import { MARKER_TIMEOUT_MS, type WriteMarkersDeps } from './write-markers.ts'
 
-export type MarkerSenderDeps = WriteMarkersDeps &
-  Pick<PartitionServices, 'catchUp' | 'failingTasks' | 'view'> & { readonly router: Router<RemoteTransactions> }
+export type MarkerSenderDeps = WriteMarkersDeps & Pick<PartitionServices, 'catchUp' | 'failingTasks' | 'view'> & { readonly router: Router }
 
 /** A delivery logs a warning after this many attempts, which take about half a minute. */
 const WARN_AT_ATTEMPT = 80
@@ -78,17 +77,20 @@ export class MarkerSender {
   }
 
   async #toLeader(marker: Marker, nodeId: number, led: readonly Located[]): Promise<Failure[]> {
+    const request = { marker, participants: toParticipantSets(led.map(({ participant }) => participant)) }
     // The results are in the order of the request, which groups the participants.
-    const participants = fromParticipantSets(toParticipantSets(led.map(({ participant }) => participant)))
+    const participants = fromParticipantSets(request.participants)
     try {
-      const errors = await this.#broker.router.toNode(THIS_NODE, nodeId, {
-        kind: 'idempotent',
+      const { results } = await this.#broker.router.callNode(THIS_NODE, nodeId, 'TransactionCoordinator/WriteMarkers', request, {
         partitions: led,
         timeoutMs: MARKER_TIMEOUT_MS + LONG_POLL_GRACE_MS,
-        local: () => writeMarkers(this.#broker, marker, participants),
-        remote: (node) => node.writeMarkers(marker, participants),
       })
-      return participants.flatMap((participant, at) => (errors[at] === undefined ? [] : [{ participant, error: errors[at] }]))
+      if (results.length !== participants.length)
+        throw new TidemarkError('INTERNAL', `node ${nodeId} has not returned one result per participant`)
+      return participants.flatMap((participant, at) => {
+        const error = fromErrorDetail(results[at]?.error)
+        return error === undefined ? [] : [{ participant, error }]
+      })
     } catch (error) {
       return participants.map((participant) => ({ participant, error: TidemarkError.from(error) }))
     }

@@ -5,6 +5,7 @@
  * epoch. Kafka's classic protocol runs many transactions in one epoch, so each also has a number.
  */
 import type { LastMarker, OpenTransaction } from '../../log/transactions/transaction-state.ts'
+import type { TransactionMarker, TransactionResolution } from '../../protocol/gen/tidemark/v1/transaction_coordinator.ts'
 import { isLaterTransaction, NO_TRANSACTION_NUMBER, type StoredMarker } from '../../protocol/records/control-batch.ts'
 import type { Participant } from './participants.ts'
 
@@ -19,13 +20,8 @@ export interface ProducerEpoch {
   readonly epoch: number
 }
 
-/** The outcome of the producer's transaction with this `epoch` and `number`. */
-export interface Marker extends ProducerEpoch {
-  /** The lowest epoch that the producer may use afterwards: `epoch` in Kafka's classic protocol, otherwise `epoch + 1`. */
-  readonly nextEpoch: number
-  readonly number: number
-  readonly committed: boolean
-}
+/** `nextEpoch` is `epoch` in Kafka's classic protocol, otherwise `epoch + 1`. */
+export type Marker = Readonly<TransactionMarker>
 
 /** A participant's question about one of its open transactions. */
 export interface Inquiry extends ProducerEpoch {
@@ -42,12 +38,7 @@ export interface Inquiry extends ProducerEpoch {
  * The response to an inquiry. Unless it is `pending`, the participant applies `marker`, and aborts the transaction if that does not end it.
  * It must do so only if the transaction that it asked about is still open, and not a later one of the same producer.
  */
-export interface Resolution {
-  readonly pending: boolean
-  readonly marker: Marker | undefined
-  /** True if the producer can no longer use the epoch. */
-  readonly fenced: boolean
-}
+export type Resolution = Readonly<TransactionResolution>
 
 /**
  * What a marker means for the offsets or acknowledgements that its producer has pending in a group or queue. `pending.number` is undefined

@@ -1,8 +1,9 @@
 /** The transaction subsystem of a node: its coordinator, and the calls with which the node's participants reach any coordinator. */
-import { enableFeature } from '../../controller/requests/enable-feature.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { ResolveTransactionsRequest, ResolveTransactionsResponse } from '../../protocol/gen/tidemark/v1/transaction_coordinator.ts'
 import { TRANSACTION_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
+import { invalidRequest } from '../limits/request-checks.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { type Target, THIS_NODE } from '../records/router.ts'
 import { type CoordinatorParts, TransactionCoordinator } from './coordinator.ts'
@@ -10,12 +11,10 @@ import type { Registration } from './decisions.ts'
 import { HangingTransactions } from './hanging-transactions.ts'
 import { MarkerSender, type MarkerSenderDeps } from './marker-sender.ts'
 import type { Inquiry, Resolution } from './markers.ts'
+import { fromParticipantSets, toParticipantSets } from './participants.ts'
 import { shardOfId, shardOfProducer } from './transactional-ids.ts'
 
 export type TransactionsDeps = MarkerSenderDeps & Pick<PartitionServices, 'config' | 'controller' | 'producerIds' | 'stateMemory' | 'time'>
-
-/** Timeout of a call to a coordinator on another node. The coordinator responds once its change is committed or has failed. */
-export const COORDINATOR_TIMEOUT_MS = 15_000
 
 /** Maximum number of inquiries in one call. */
 const INQUIRIES_MAX = 1000
@@ -60,13 +59,9 @@ export class Transactions {
     this.hanging = new HangingTransactions(broker, (inquiry) => this.inquire(inquiry))
   }
 
-  /**
-   * Prepares the cluster for transactions: raises its feature level and creates `__transaction_state`. Rejects with `UPGRADE_REQUIRED`
-   * while a node runs an older version.
-   */
-  async enable(): Promise<void> {
-    await enableFeature(this.#broker, 'transactions')
-    await this.coordinator.ensureTopic()
+  /** Creates `__transaction_state` if it does not exist. Partitions and queues refuse transactional writes until then. */
+  enable(): Promise<void> {
+    return this.coordinator.ensureTopic()
   }
 
   /** The partition of `__transaction_state` whose leader coordinates the transactional id. Throws if the topic does not exist. */
@@ -83,13 +78,10 @@ export class Transactions {
    * Adds or verifies participants of a Kafka producer's transaction at its coordinator, in one attempt. Returns the number of the
    * transaction. The caller must have authorized the client.
    */
-  async register(request: Registration): Promise<number> {
-    return this.#broker.router.toLeader(THIS_NODE, this.coordinatorOfId(request.id), {
-      kind: 'idempotent',
-      timeoutMs: COORDINATOR_TIMEOUT_MS,
-      local: () => this.coordinator.register(request),
-      remote: (node) => node.registerParticipants(request),
-    })
+  async register({ id, participants, ...request }: Registration): Promise<number> {
+    const message = { ...request, transactionalId: id, participants: toParticipantSets(participants) }
+    const { router } = this.#broker
+    return (await router.callLeader(THIS_NODE, this.coordinatorOfId(id), 'TransactionCoordinator/RegisterParticipants', message)).number
   }
 
   /** Asks the coordinator about an open transaction, in one attempt. */
@@ -100,8 +92,13 @@ export class Transactions {
   }
 
   /** Answers inquiries as the coordinator. */
-  resolve(inquiries: readonly Inquiry[]): Promise<Resolution[]> {
-    return Promise.all(inquiries.map((inquiry) => this.coordinator.resolve(inquiry)))
+  async resolve({ inquiries }: ResolveTransactionsRequest): Promise<ResolveTransactionsResponse> {
+    const resolutions = inquiries.map(async ({ participant: set, ...inquiry }) => {
+      const [participant] = fromParticipantSets(set === undefined ? [] : [set])
+      if (participant === undefined) throw invalidRequest('an inquiry has no participant')
+      return this.coordinator.resolve({ ...inquiry, participant })
+    })
+    return { resolutions: await Promise.all(resolutions) }
   }
 
   close(reason: TidemarkError): void {
@@ -121,18 +118,12 @@ export class Transactions {
   }
 
   async #sendTo(partition: number, waiting: readonly WaitingInquiry[]): Promise<void> {
-    const inquiries = waiting.map(({ inquiry }) => inquiry)
+    const inquiries = waiting.map(({ inquiry }) => ({ ...inquiry, participant: toParticipantSets([inquiry.participant])[0] }))
+    const target = { topic: TRANSACTION_STATE_TOPIC, partition }
+    const { router } = this.#broker
     try {
-      const resolutions = await this.#broker.router.toLeader(
-        THIS_NODE,
-        { topic: TRANSACTION_STATE_TOPIC, partition },
-        {
-          kind: 'idempotent',
-          timeoutMs: COORDINATOR_TIMEOUT_MS,
-          local: () => this.resolve(inquiries),
-          remote: (node) => node.resolveTransactions(inquiries),
-        },
-      )
+      const { resolutions } = await router.callLeader(THIS_NODE, target, 'TransactionCoordinator/ResolveTransactions', { inquiries })
+      if (resolutions.length !== inquiries.length) throw new TidemarkError('INTERNAL', 'the coordinator has not answered every inquiry')
       for (const [at, { resolution }] of waiting.entries()) resolution.resolve(resolutions[at] as Resolution)
     } catch (error) {
       for (const { resolution } of waiting) resolution.reject(error)

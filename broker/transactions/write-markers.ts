@@ -1,12 +1,22 @@
 /** Applies the outcome of a transaction to the participants that this node leads or coordinates. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { WriteMarkersRequest, WriteMarkersResponse } from '../../protocol/gen/tidemark/v1/transaction_coordinator.ts'
+import { toErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { isInternalTopic } from '../../protocol/naming/internal-topics.ts'
+import { TRANSACTION_EPOCH_MAX } from '../../protocol/transactions/limits.ts'
+import { checkRange, invalidRequest } from '../limits/request-checks.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { internalTopicError } from '../records/operations/produce.ts'
 import type { Target } from '../records/router.ts'
 import { type Marker, markerToAppend } from './markers.ts'
-import type { GroupParticipant, Participant, PartitionParticipant, QueueParticipant } from './participants.ts'
+import {
+  fromParticipantSets,
+  type GroupParticipant,
+  type Participant,
+  type PartitionParticipant,
+  type QueueParticipant,
+} from './participants.ts'
 
 /** A group or queue as a participant. Those features are higher layers, so they implement this interface. */
 export interface MarkerReceiver {
@@ -23,12 +33,11 @@ export interface WriteMarkersDeps extends Pick<PartitionServices, 'checkServing'
 /** How long to wait for a marker to be committed. The coordinator retries after that. */
 export const MARKER_TIMEOUT_MS = 10_000
 
-/** Applies the marker to each participant and waits until it is committed. Returns the error of each, or undefined on success. */
-export function writeMarkers(
-  broker: WriteMarkersDeps,
-  marker: Marker,
-  participants: readonly Participant[],
-): Promise<(TidemarkError | undefined)[]> {
+/** Applies the marker to each participant and waits until it is committed. Rejects if the marker does not fit into a control batch. */
+export async function writeMarkers(broker: WriteMarkersDeps, { marker, participants }: WriteMarkersRequest): Promise<WriteMarkersResponse> {
+  if (marker === undefined) throw invalidRequest('the request has no marker')
+  checkRange('epoch', marker.epoch, 0, TRANSACTION_EPOCH_MAX)
+  checkRange('next_epoch', marker.nextEpoch, marker.epoch, marker.epoch + 1)
   const write = async (participant: Participant): Promise<TidemarkError | undefined> => {
     try {
       broker.checkServing()
@@ -39,7 +48,8 @@ export function writeMarkers(
       return TidemarkError.from(error)
     }
   }
-  return Promise.all(participants.map(write))
+  const errors = await Promise.all(fromParticipantSets(participants).map(write))
+  return { results: errors.map((error) => ({ error: toErrorDetail(error) })) }
 }
 
 function writeToPartition(

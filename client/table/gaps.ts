@@ -3,7 +3,7 @@
  * has read the key but misses the tombstone would keep the key forever.
  *
  * Gaps are normal during a load. Those that compaction made after the load started are checked against the next probe, which reports the
- * tombstones that have expired. A deadline abandons a slow load earlier, and is the only check if the leader is too old to report them.
+ * tombstones that have expired. A deadline abandons a slow load earlier.
  *
  * Times are wall-clock times, because the monotonic clock stops while the machine is suspended.
  */

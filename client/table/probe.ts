@@ -41,7 +41,7 @@ export function completeAsOf({ atMs, ends }: Probe): number {
 function endOf(result: PartitionOffset, atMs: number, previous?: PartitionEnd): PartitionEnd {
   const { offset, highWatermark = offset, heldBackMs } = result
   if (highWatermark === offset || heldBackMs === 0) return { ...result, heldBack: undefined }
-  // An older node does not report the time, and one that has restarted may report too little. The earlier probes then give a better bound.
+  // A node that has restarted may report too little time. The earlier probes then give a better bound.
   const knownSinceMs = previous?.offset === offset ? previous.heldBack?.sinceMs : undefined
   return { ...result, heldBack: { endOffset: highWatermark, sinceMs: Math.min(knownSinceMs ?? atMs, atMs - (heldBackMs ?? 0)) } }
 }

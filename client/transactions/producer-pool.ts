@@ -1,6 +1,5 @@
 /** A bounded pool of transactional producers. Each runs one transaction at a time, and is allocated from the cluster on demand. */
 import { untilAborted } from '../../protocol/retry.ts'
-import { TidemarkError } from '../../protocol/errors.ts'
 import { LIBRARY_PRODUCER_EXPIRY_MS, TRANSACTION_EPOCH_MAX } from '../../protocol/transactions/limits.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import type { TransactionIdentity } from './enlistment.ts'
@@ -36,11 +35,9 @@ export class ProducerPool {
     this.discardIdle()
     try {
       return await this.#client.call('initTransactions', { timeoutMs: 0 }, { signal, isRepeatable: true })
-    } catch (caught) {
+    } catch (error) {
       this.release(undefined)
-      const error = TidemarkError.from(caught)
-      if (error.code !== 'UNSUPPORTED') throw error
-      throw new TidemarkError('UNSUPPORTED', 'the node does not support transactions; upgrade the cluster', { cause: error })
+      throw error
     }
   }
 

@@ -4,8 +4,8 @@ import type { RequestContext } from '../../broker/access/request-context.ts'
 import { NodeProducers, PRODUCERS_PER_PRINCIPAL_MAX, WAITING_MAX } from '../../broker/transactions/node-producers.ts'
 import { type TransactionStep, writeAtomically } from '../../broker/transactions/operations/atomic-write.ts'
 import type { LibraryTransactionsDeps } from '../../broker/transactions/operations/library-transactions.ts'
-import type { EndTransactionRequest } from '../../broker/transactions/remote-transactions.ts'
 import { type ErrorCode, type Outcome, TidemarkError } from '../../protocol/errors.ts'
+import type { EndTransactionRequest } from '../../protocol/gen/tidemark/v1/transactions.ts'
 import { sleep } from '../../protocol/retry.ts'
 import { TRANSACTION_EPOCH_MAX } from '../../protocol/transactions/limits.ts'
 import { VirtualTime } from '../sim/virtual-time.ts'
@@ -18,9 +18,9 @@ function scripted({ commit, abort }: { readonly commit?: TidemarkError | undefin
   const time = new VirtualTime()
   const calls: string[] = []
   const coordinator = {
-    initTransactions: async () => ({ producerId: calls.push('init'), epoch: 0 }),
-    heartbeatTransaction: async () => void calls.push('heartbeat'),
-    endTransaction: async (request: EndTransactionRequest) => {
+    'Transactions/InitTransactions': async () => ({ producerId: calls.push('init'), epoch: 0 }),
+    'Transactions/HeartbeatTransaction': async () => void calls.push('heartbeat'),
+    'Transactions/EndTransaction': async (request: EndTransactionRequest) => {
       calls.push(`${request.commit ? 'commit' : 'abort'} ${request.epoch}`)
       const error = request.commit ? commit : abort
       if (error !== undefined) throw error
@@ -34,7 +34,7 @@ function scripted({ commit, abort }: { readonly commit?: TidemarkError | undefin
     transactions: { enable: async () => {}, topic: {}, coordinatorOfProducer() {} },
     router: {
       retry: (_caller: unknown, _retryMs: number, attempt: () => unknown) => attempt(),
-      toLeader: (_caller: unknown, _target: unknown, call: { remote(node: unknown): unknown }) => call.remote(coordinator),
+      callLeader: (_caller: unknown, _target: unknown, name: keyof typeof coordinator, request: never) => coordinator[name](request),
     },
   } as unknown as LibraryTransactionsDeps
   const run = (step: TransactionStep = () => [], signal = new AbortController().signal): Promise<unknown> => {

@@ -1,9 +1,15 @@
-/**
- * Lists and aborts transactions for operators. Any node serves these calls for the whole cluster. On a cluster that has never used
- * transactions, they neither enable the feature nor load the coordinator.
- */
-import { levelOf } from '../../../controller/metadata/feature-levels.ts'
+/** Lists and aborts transactions for operators. Any node serves these calls for the whole cluster. They never create `__transaction_state`. */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { TopicPartitions } from '../../../protocol/gen/tidemark/v1/cluster.ts'
+import type {
+  AbortTransactionRequest,
+  AbortTransactionResponse,
+  ListOpenTransactionsRequest,
+  ListTransactionsRequest,
+  PartitionTransaction,
+  TransactionDescription,
+} from '../../../protocol/gen/tidemark/v1/transaction_admin.ts'
+import type { ParticipantSet } from '../../../protocol/gen/tidemark/v1/transactions.ts'
 import type { TopicPartition } from '../../../protocol/naming/ids.ts'
 import { isInternalTopic, TRANSACTION_STATE_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { TRANSACTION_STATES } from '../../../protocol/transactions/states.ts'
@@ -12,62 +18,22 @@ import { audited } from '../../access/audit/audited.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkCount, checkLength, checkRange, invalidRequest } from '../../limits/request-checks.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
+import type { Sent } from '../../records/method.ts'
 import { type Caller, type Router, THIS_NODE } from '../../records/router.ts'
 import type { TransactionCoordinator } from '../coordinator.ts'
-import {
-  describeProducer,
-  mayDescribe,
-  openTransactionsOf,
-  type PartitionTransaction,
-  stateOf,
-  type TransactionDescription,
-} from '../descriptions.ts'
-import type { Participant } from '../participants.ts'
+import { describeProducer, mayDescribe, openTransactionsOf, stateOf } from '../descriptions.ts'
 import type { TransactionalProducer } from '../producer-records.ts'
 import { shardOfId, shardOfProducer, TRANSACTIONAL_ID_MAX_LENGTH } from '../transactional-ids.ts'
 import type { Transactions } from '../transactions.ts'
-import { checkPageRequest, collectPage, type Page, PAGE_ROWS_MAX, type PageRequest, type TopicPartitions } from './cluster-listing.ts'
+import { checkPageRequest, collectPage, type Page, PAGE_ROWS_MAX } from './cluster-listing.ts'
 
 export type TransactionAdminDeps = Pick<PartitionServices, 'catchUp' | 'checkServing' | 'config' | 'partitions' | 'time' | 'view'> & {
-  readonly router: Router<RemoteTransactionAdmin>
+  readonly router: Router
   readonly transactions: Transactions
 }
 
-export interface RemoteTransactionAdmin {
-  listTransactions(request: ListTransactionsRequest): Promise<Page<TransactionDescription>>
-  listOpenTransactions(request: ListOpenTransactionsRequest): Promise<Page<PartitionTransaction>>
-  abortTransaction(request: AbortRequest): Promise<AbortResult>
-}
-
-/** In both listings, an empty filter matches everything. */
-export interface ListTransactionsRequest extends PageRequest {
-  readonly transactionalIds: readonly string[]
-  readonly producerIds: readonly number[]
-  readonly states: readonly string[]
-  readonly coordinatorPartitions: readonly number[]
-}
-
-export interface ListOpenTransactionsRequest extends PageRequest {
-  readonly topics: readonly TopicPartitions[]
-  readonly producerIds: readonly number[]
-}
-
 /** Names the producer by exactly one of its ids. */
-export interface AbortRequest {
-  readonly transactionalId?: string | undefined
-  readonly producerId?: number | undefined
-  /** If set, only a transaction with this epoch is aborted, and the request is idempotent. */
-  readonly epoch?: number | undefined
-}
-
-export interface AbortResult {
-  /** False if the transaction was not open. */
-  readonly aborted: boolean
-  readonly transaction: TransactionDescription
-}
-
-/** Timeout of a forwarded abort, which may query the partition leaders before it writes the outcome. */
-const ABORT_TIMEOUT_MS = 15_000
+type AbortRequest = Partial<AbortTransactionRequest>
 
 /** An upper bound of the encoded size of a row or a participant, without its names. */
 const ROW_BYTES = 128
@@ -78,7 +44,7 @@ const EMPTY: Page<never> = { transactions: [], nextPageToken: '', unavailable: [
 export async function listTransactions(
   caller: Caller,
   broker: TransactionAdminDeps,
-  request: ListTransactionsRequest,
+  request: Sent<ListTransactionsRequest>,
 ): Promise<Page<TransactionDescription>> {
   broker.checkServing()
   checkPageRequest(request)
@@ -87,9 +53,8 @@ export async function listTransactions(
   const unknownState = request.states.find((state) => !TRANSACTION_STATES.some((known) => known === state))
   if (unknownState !== undefined)
     throw invalidRequest(`unknown state ${JSON.stringify(unknownState.slice(0, 80))}, expected one of ${TRANSACTION_STATES.join(', ')}`)
-  const transactions = await loadIfUsed(broker)
-  const count = transactions?.topic.metadata?.partitions.length
-  if (transactions === undefined || count === undefined) return EMPTY
+  const count = await shardCount(broker)
+  if (count === 0) return EMPTY
   const shards = Array.from({ length: count }, (_, partition) => partition)
     .filter(matcher(request.coordinatorPartitions))
     .filter(matcher(request.transactionalIds.map((id) => shardOfId(id, count))))
@@ -104,11 +69,11 @@ export async function listTransactions(
       participants.reduce((sum, one) => sum + participantBytes(one), ROW_BYTES + Buffer.byteLength(transactionalId + owner)),
     local: ({ partition }) => {
       const nowMs = broker.time.atMost()
-      return producersIn(transactions.coordinator, partition)
+      return producersIn(broker.transactions.coordinator, partition)
         .filter(isSelected)
         .map((producer) => describeProducer(caller.access, producer, broker.config.nodeId, nowMs))
     },
-    remote: (node, [led]) => node.listTransactions({ ...request, coordinatorPartitions: led?.partitions ?? [] }),
+    remote: (node, [led]) => node.call('TransactionAdmin/ListTransactions', { ...request, coordinatorPartitions: led?.partitions ?? [] }),
   })
 }
 
@@ -116,13 +81,13 @@ export async function listTransactions(
 export async function listOpenTransactions(
   caller: Caller,
   broker: TransactionAdminDeps,
-  request: ListOpenTransactionsRequest,
+  request: Sent<ListOpenTransactionsRequest>,
 ): Promise<Page<PartitionTransaction>> {
   broker.checkServing()
   checkPageRequest(request)
   checkCount('producer ids', request.producerIds.length, PAGE_ROWS_MAX)
   const partitions = await selectPartitions(caller, broker, request.topics)
-  if (!(await isUsed(broker))) return EMPTY
+  if ((await shardCount(broker)) === 0) return EMPTY
   const hasProducerId = matcher(request.producerIds)
   return collectPage(caller, broker, partitions, request, {
     keyOf: ({ topic, partition, firstOffset }) =>
@@ -134,7 +99,7 @@ export async function listOpenTransactions(
       if (led.log.transactions?.oldestOpen !== undefined) led.checkWatermarkKnown()
       return openTransactionsOf(led, broker.time.atMost()).filter(({ producerId }) => hasProducerId(producerId))
     },
-    remote: (node, topics) => node.listOpenTransactions({ ...request, topics }),
+    remote: (node, topics) => node.call('TransactionAdmin/ListOpenTransactions', { ...request, topics }),
   })
 }
 
@@ -142,37 +107,39 @@ export async function listOpenTransactions(
  * Aborts a producer's open transaction at its coordinator, and writes that to the audit log. Rejects with `TRANSACTIONAL_ID_NOT_FOUND` if
  * the producer does not exist.
  */
-export const abortTransaction = audited<RequestContext, TransactionAdminDeps, AbortRequest, AbortResult>(routeAbort, {
+export const abortTransaction = audited<RequestContext, TransactionAdminDeps, AbortRequest, Sent<AbortTransactionResponse>>(routeAbort, {
   requested: ({ transactionalId, producerId }) => ({
     action: 'abort',
     type: 'transaction',
-    name: transactionalId ?? `producer ${producerId}`,
+    name: transactionalId || `producer ${producerId}`,
   }),
-  applied: (change, { aborted, transaction: { transactionalId, producerId } }) =>
-    aborted ? { ...change, name: transactionalId, details: `producer ${producerId}` } : undefined,
+  applied: (change, { aborted, transaction }) =>
+    aborted && transaction ? { ...change, name: transaction.transactionalId, details: `producer ${transaction.producerId}` } : undefined,
 })
 
-async function routeAbort(caller: Caller, broker: TransactionAdminDeps, request: AbortRequest): Promise<AbortResult> {
-  const { transactionalId, producerId, epoch } = request
+async function routeAbort(caller: Caller, broker: TransactionAdminDeps, request: AbortRequest): Promise<Sent<AbortTransactionResponse>> {
+  const { transactionalId = '', producerId, epoch } = request
+  const { transactions, router } = broker
   broker.checkServing()
   caller.access.check('alter', 'cluster', CLUSTER_NAME)
-  if ((transactionalId === undefined) === (producerId === undefined))
-    throw invalidRequest('specify either a transactional id or a producer id')
-  checkLength('the transactional id', transactionalId ?? '', TRANSACTIONAL_ID_MAX_LENGTH)
+  if ((transactionalId === '') === (producerId === undefined)) throw invalidRequest('specify either a transactional id or a producer id')
+  checkLength('the transactional id', transactionalId, TRANSACTIONAL_ID_MAX_LENGTH)
   checkRange('the producer id', producerId ?? 0, 0, Number.MAX_SAFE_INTEGER)
   checkRange('the epoch', epoch ?? 0, 0, 0x7fff)
-  const transactions = await loadIfUsed(broker)
-  if (transactions?.topic.metadata === undefined) throw notFound(request)
-  const target =
-    producerId === undefined ? transactions.coordinatorOfId(transactionalId ?? '') : transactions.coordinatorOfProducer(producerId)
-  return broker.router.toLeader(caller, target, {
-    kind: epoch === undefined ? 'write' : 'idempotent',
-    permissions: [['alter', 'cluster', CLUSTER_NAME]],
-    timeoutMs: ABORT_TIMEOUT_MS,
-    retryMs: broker.router.failoverMs,
-    local: () => abortAtCoordinator(caller, broker, transactions.coordinator, request),
-    remote: (node) => node.abortTransaction(request),
-  })
+  if ((await shardCount(broker)) === 0) throw notFound(request)
+  const target = producerId === undefined ? transactions.coordinatorOfId(transactionalId) : transactions.coordinatorOfProducer(producerId)
+  return router.callLeader(
+    caller,
+    target,
+    'TransactionAdmin/AbortTransaction',
+    { transactionalId, producerId, epoch },
+    {
+      kind: epoch === undefined ? 'write' : 'idempotent',
+      permissions: [['alter', 'cluster', CLUSTER_NAME]],
+      retryMs: router.failoverMs,
+      local: () => abortAtCoordinator(caller, broker, transactions.coordinator, request),
+    },
+  )
 }
 
 async function abortAtCoordinator(
@@ -180,8 +147,8 @@ async function abortAtCoordinator(
   broker: TransactionAdminDeps,
   coordinator: TransactionCoordinator,
   request: AbortRequest,
-): Promise<AbortResult> {
-  const id = request.transactionalId ?? coordinator.idOf(request.producerId ?? 0) ?? ''
+): Promise<AbortTransactionResponse> {
+  const id = request.transactionalId || (coordinator.idOf(request.producerId ?? 0) ?? '')
   const current = (): TransactionalProducer => {
     const producer = id === '' ? undefined : coordinator.describe(id)
     if (producer === undefined) throw notFound(request)
@@ -236,14 +203,13 @@ async function reportPartitions(
   return unavailable.length === 0 ? undefined : new TidemarkError('LEADER_NOT_AVAILABLE', message, { outcome: 'failed' })
 }
 
-/** Whether the cluster has used transactions. Asks the controller before it denies that, because another node may just have enabled them. */
-async function isUsed({ catchUp, view }: TransactionAdminDeps): Promise<boolean> {
+/**
+ * The partition count of `__transaction_state`, or 0 if the cluster has never used transactions. Asks the controller before it returns 0,
+ * because another node may just have created the topic.
+ */
+async function shardCount({ catchUp, transactions }: TransactionAdminDeps): Promise<number> {
   await catchUp.lookForTopics([TRANSACTION_STATE_TOPIC])
-  return view.image.featureLevel >= levelOf('transactions')
-}
-
-async function loadIfUsed(broker: TransactionAdminDeps): Promise<Transactions | undefined> {
-  return (await isUsed(broker)) ? broker.transactions : undefined
+  return transactions.topic.metadata?.partitions.length ?? 0
 }
 
 /** The producers in a partition of `__transaction_state`. Throws unless this node has loaded it. */
@@ -258,12 +224,12 @@ function producersIn(coordinator: TransactionCoordinator, partition: number): Tr
 async function selectPartitions(
   { access, isForwarded }: Caller,
   { catchUp, view }: TransactionAdminDeps,
-  requested: readonly TopicPartitions[],
+  requested: Sent<TopicPartitions[]>,
 ): Promise<TopicPartition[]> {
   for (const { topic } of requested) access.check('describe', 'topic', topic)
   await catchUp.ensureAll(requested.map(({ topic, partitions }) => ({ topic, partition: partitions.reduce((a, b) => Math.max(a, b), 0) })))
   const { topics } = view.image
-  const visible = (): TopicPartitions[] =>
+  const visible = (): Sent<TopicPartitions[]> =>
     [...topics.keys()]
       .filter((topic) => !isInternalTopic(topic) && access.allows('describe', 'topic', topic))
       .map((topic) => ({ topic, partitions: [] }))
@@ -287,12 +253,11 @@ function matcher<Value>(values: readonly Value[]): (value: Value) => boolean {
   return (value) => accepted.size === 0 || accepted.has(value)
 }
 
-function participantBytes(participant: Participant): number {
-  const topicBytes = participant.kind === 'group' ? 0 : participant.topic.length
-  return ROW_BYTES + topicBytes + (participant.kind === 'partition' ? 0 : Buffer.byteLength(participant.group))
+function participantBytes({ group, topic, partitions }: ParticipantSet): number {
+  return Math.max(1, partitions.length) * (ROW_BYTES + topic.length + Buffer.byteLength(group))
 }
 
 function notFound({ transactionalId, producerId }: AbortRequest): TidemarkError {
-  const name = transactionalId === undefined ? `the producer id ${producerId}` : `the transactional id ${JSON.stringify(transactionalId)}`
+  const name = producerId !== undefined ? `the producer id ${producerId}` : `the transactional id ${JSON.stringify(transactionalId)}`
   return invalidRequest(`no transactional producer has ${name}`, 'TRANSACTIONAL_ID_NOT_FOUND')
 }

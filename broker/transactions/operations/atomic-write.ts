@@ -11,7 +11,7 @@ import type { NewRecord, TopicWriter, WriteOptions, WrittenRecord } from '../../
 import { checkParticipantCount } from '../decisions.ts'
 import type { ProducerEpoch } from '../markers.ts'
 import { NodeProducers, type ReturnedProducer } from '../node-producers.ts'
-import { type Participant, participantKey } from '../participants.ts'
+import { type Participant, participantKey, toParticipantSets } from '../participants.ts'
 import type { Transactions } from '../transactions.ts'
 import { endTransaction, heartbeatTransaction, initTransactions, type LibraryTransactionsDeps } from './library-transactions.ts'
 
@@ -171,7 +171,7 @@ class RequestTransaction implements NodeTransaction {
   }
 
   async #end(commit: boolean): Promise<ReturnedProducer> {
-    const request = { ...this.producer, commit, participants: [...this.#participants.values()] }
+    const request = { ...this.producer, commit, participants: toParticipantSets(this.#participants.values()) }
     const { nextEpoch, complete } = await endTransaction(this.#caller, this.#broker, request)
     return { producerId: this.producer.producerId, epoch: nextEpoch, complete }
   }

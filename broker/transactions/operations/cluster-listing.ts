@@ -1,8 +1,13 @@
 /** Collects one page of a sorted listing from the leaders of many partitions, and reports the partitions that could not be queried. */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { TopicPartitions } from '../../../protocol/gen/tidemark/v1/cluster.ts'
+import type { UnavailablePartitions } from '../../../protocol/gen/tidemark/v1/transaction_admin.ts'
+import { fromErrorDetail, toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import type { TopicPartition } from '../../../protocol/naming/ids.ts'
 import { checkRange } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
+import type { Sent } from '../../records/method.ts'
+import type { RemoteNode } from '../../records/remote-node.ts'
 import type { Caller, Router } from '../../records/router.ts'
 
 export const PAGE_ROWS_MAX = 10_000
@@ -28,40 +33,29 @@ export interface Page<Row> {
   readonly transactions: readonly Row[]
   /** The key of the last row if more rows follow, otherwise empty. */
   readonly nextPageToken: string
-  readonly unavailable: readonly UnavailablePartitions[]
+  readonly unavailable: Sent<UnavailablePartitions[]>
 }
 
-export interface TopicPartitions {
-  readonly topic: string
-  readonly partitions: readonly number[]
-}
-
-/** Partitions that failed with the same error code. */
-export interface UnavailablePartitions {
-  readonly error: TidemarkError
-  readonly topics: readonly TopicPartitions[]
-}
-
-export interface Listing<Row, Remote> {
+export interface Listing<Row> {
   /** The sort key, which is unique and not empty. */
   keyOf(row: Row): string
   /** An upper bound of the row's encoded size. */
   bytesOf(row: Row): number
   /** The rows of one partition. Throws unless this node can serve it. */
   local(partition: TopicPartition): Iterable<Row>
-  remote(node: Remote, topics: readonly TopicPartitions[]): Promise<Page<Row>>
+  remote(node: RemoteNode, topics: readonly TopicPartitions[]): Promise<Page<Row>>
 }
 
 interface Failure extends TopicPartition {
   readonly error: TidemarkError
 }
 
-export async function collectPage<Row, Remote>(
+export async function collectPage<Row>(
   caller: Caller,
-  { router, view }: Pick<NodeServices, 'view'> & { readonly router: Router<Remote> },
+  { router, view }: Pick<NodeServices, 'view'> & { readonly router: Router },
   partitions: readonly TopicPartition[],
   request: PageRequest,
-  listing: Listing<Row, Remote>,
+  listing: Listing<Row>,
 ): Promise<Page<Row>> {
   const pages: Page<Row>[] = []
   let failures: Failure[] | undefined
@@ -74,7 +68,7 @@ export async function collectPage<Row, Remote>(
         remote: (node) => listing.remote(node, byTopic(led)),
       })
       pages.push(page)
-      return page.unavailable.flatMap(({ error, topics }) => partitionsOf(topics).map((partition) => ({ ...partition, error })))
+      return page.unavailable.flatMap(failuresOf)
     } catch (caught) {
       const error = TidemarkError.from(caught)
       return led.map((partition) => ({ ...partition, error }))
@@ -97,7 +91,7 @@ export function checkPageRequest({ limit }: PageRequest): void {
   checkRange('limit', limit, 0, PAGE_ROWS_MAX)
 }
 
-function localPage<Row>(led: readonly TopicPartition[], request: PageRequest, listing: Listing<Row, never>): Page<Row> {
+function localPage<Row>(led: readonly TopicPartition[], request: PageRequest, listing: Listing<Row>): Page<Row> {
   const failures: Failure[] = []
   const rows = led.flatMap((partition) => {
     try {
@@ -113,14 +107,14 @@ function localPage<Row>(led: readonly TopicPartition[], request: PageRequest, li
 type Rows<Row> = Omit<Page<Row>, 'unavailable'>
 
 /** Merges the pages of several nodes. The result ends no later than the first page that was cut, so that it skips no row. */
-function mergePages<Row>(pages: readonly Page<Row>[], request: PageRequest, listing: Listing<Row, never>): Rows<Row> {
+function mergePages<Row>(pages: readonly Page<Row>[], request: PageRequest, listing: Listing<Row>): Rows<Row> {
   const [end] = pages.flatMap(({ nextPageToken }) => nextPageToken || []).sort()
   const rows = pages.flatMap(({ transactions }) => transactions).filter((row) => end === undefined || listing.keyOf(row) <= end)
   const { transactions, nextPageToken } = firstPage(rows, request, listing)
   return { transactions, nextPageToken: nextPageToken || (end ?? '') }
 }
 
-function firstPage<Row>(rows: readonly Row[], { limit, pageToken }: PageRequest, listing: Listing<Row, never>): Rows<Row> {
+function firstPage<Row>(rows: readonly Row[], { limit, pageToken }: PageRequest, listing: Listing<Row>): Rows<Row> {
   const sorted = rows
     .map((row) => ({ row, key: listing.keyOf(row) }))
     .filter(({ key }) => key > pageToken)
@@ -139,7 +133,7 @@ function firstPage<Row>(rows: readonly Row[], { limit, pageToken }: PageRequest,
 
 function byCode(failures: readonly Failure[]): UnavailablePartitions[] {
   const groups = Map.groupBy(failures, ({ error }) => error.code).values()
-  return Array.from(groups, (same) => ({ error: (same[0] as Failure).error, topics: byTopic(same) }))
+  return Array.from(groups, (same) => ({ error: toErrorDetail(same[0]?.error), topics: byTopic(same) }))
 }
 
 function byTopic(partitions: readonly TopicPartition[]): TopicPartitions[] {
@@ -149,6 +143,7 @@ function byTopic(partitions: readonly TopicPartition[]): TopicPartitions[] {
   )
 }
 
-function partitionsOf(topics: readonly TopicPartitions[]): TopicPartition[] {
-  return topics.flatMap(({ topic, partitions }) => partitions.map((partition) => ({ topic, partition })))
+function failuresOf({ error: detail, topics }: Sent<UnavailablePartitions>): Failure[] {
+  const error = fromErrorDetail(detail) ?? new TidemarkError('INTERNAL')
+  return topics.flatMap(({ topic, partitions }) => partitions.map((partition) => ({ topic, partition, error })))
 }

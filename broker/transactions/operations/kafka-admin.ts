@@ -8,10 +8,9 @@ import { checkCount, checkRange, invalidRequest } from '../../limits/request-che
 import type { ProducerEpoch } from '../markers.ts'
 import { participantsOf } from '../participants.ts'
 import type { TransactionalProducer } from '../producer-records.ts'
-import type { Transactions } from '../transactions.ts'
 import { abortTransaction } from './admin.ts'
 
-export type KafkaAdminDeps = Parameters<typeof abortTransaction>[1] & { readonly transactions: Transactions }
+export type KafkaAdminDeps = Parameters<typeof abortTransaction>[1]
 
 type Context = Pick<RequestContext, 'access'>
 

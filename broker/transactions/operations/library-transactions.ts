@@ -3,28 +3,28 @@
  * one attempt. The caller retries.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type {
+  EndTransactionRequest,
+  EndTransactionResponse,
+  HeartbeatTransactionRequest,
+  InitTransactionsRequest,
+  InitTransactionsResponse,
+} from '../../../protocol/gen/tidemark/v1/transactions.ts'
 import { TRANSACTION_STATE_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { formatDuration } from '../../../protocol/text/units.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { NodeConfig } from '../../config/node-config.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
+import type { Sent } from '../../records/method.ts'
 import type { Caller, Router } from '../../records/router.ts'
 import { checkParticipantCount } from '../decisions.ts'
-import type { ProducerEpoch } from '../markers.ts'
-import type { Participant } from '../participants.ts'
-import type {
-  EndedTransaction,
-  EndTransactionRequest,
-  InitializedProducer,
-  InitTransactionsRequest,
-  RemoteTransactions,
-} from '../remote-transactions.ts'
-import { COORDINATOR_TIMEOUT_MS, type Transactions } from '../transactions.ts'
+import { fromParticipantSets, type Participant } from '../participants.ts'
+import type { Transactions } from '../transactions.ts'
 import { checkParticipants } from './participant-checks.ts'
 
 export type LibraryTransactionsDeps = Pick<PartitionServices, 'catchUp' | 'checkServing' | 'config' | 'runtime' | 'view'> & {
-  readonly router: Router<RemoteTransactions>
+  readonly router: Router
   readonly transactions: Transactions
 }
 
@@ -33,7 +33,7 @@ export async function initTransactions(
   caller: Caller,
   broker: LibraryTransactionsDeps,
   request: InitTransactionsRequest,
-): Promise<InitializedProducer> {
+): Promise<InitTransactionsResponse> {
   const { config, transactions, router } = broker
   const { access } = caller
   const { timeoutMs, forRoute } = request
@@ -43,29 +43,23 @@ export async function initTransactions(
   const checkedMs = checkedTimeout(config, timeoutMs || config.transactions.timeoutMaxMs)
   await transactions.enable()
   const partition = chooseShard(broker)
-  return router.toLeader(
-    caller,
-    { topic: TRANSACTION_STATE_TOPIC, partition },
-    {
-      kind: 'idempotent',
-      timeoutMs: COORDINATOR_TIMEOUT_MS,
-      local: async () => ({
-        ...(await transactions.coordinator.initLibrary(partition, access.principal, checkedMs, forRoute ? 'route' : 'library')),
-        coordinatorId: config.nodeId,
-      }),
-      remote: (node) => node.initTransactions(request),
-    },
-  )
+  return router.callLeader(caller, { topic: TRANSACTION_STATE_TOPIC, partition }, 'Transactions/InitTransactions', request, {
+    local: async () => ({
+      ...(await transactions.coordinator.initLibrary(partition, access.principal, checkedMs, forRoute ? 'route' : 'library')),
+      coordinatorId: config.nodeId,
+    }),
+  })
 }
 
-export async function heartbeatTransaction(caller: Caller, broker: LibraryTransactionsDeps, client: ProducerEpoch): Promise<void> {
+export async function heartbeatTransaction(
+  caller: Caller,
+  broker: LibraryTransactionsDeps,
+  client: HeartbeatTransactionRequest,
+): Promise<void> {
   const { transactions, router } = broker
   broker.checkServing()
-  await router.toLeader(caller, transactions.coordinatorOfProducer(client.producerId), {
-    kind: 'idempotent',
-    timeoutMs: COORDINATOR_TIMEOUT_MS,
-    local: () => transactions.coordinator.heartbeat(caller.access.principal, client),
-    remote: (node) => node.heartbeatTransaction(client),
+  await router.callLeader(caller, transactions.coordinatorOfProducer(client.producerId), 'Transactions/HeartbeatTransaction', client, {
+    local: () => transactions.coordinator.heartbeat(caller.access.principal, client).then(() => ({})),
   })
 }
 
@@ -76,22 +70,19 @@ export async function heartbeatTransaction(caller: Caller, broker: LibraryTransa
 export async function endTransaction(
   caller: Caller,
   broker: LibraryTransactionsDeps,
-  request: EndTransactionRequest,
-): Promise<EndedTransaction> {
-  const { config, transactions, router } = broker
+  request: Sent<EndTransactionRequest>,
+): Promise<EndTransactionResponse> {
+  const { transactions, router } = broker
   broker.checkServing()
-  checkParticipantCount(request.participants.length)
-  return router.toLeader(caller, transactions.coordinatorOfProducer(request.producerId), {
-    kind: 'idempotent',
-    timeoutMs: COORDINATOR_TIMEOUT_MS,
+  const requested = fromParticipantSets(request.participants)
+  checkParticipantCount(requested.length)
+  return router.callLeader(caller, transactions.coordinatorOfProducer(request.producerId), 'Transactions/EndTransaction', request, {
     local: async () => {
-      const checked = await checkParticipants(caller.access, broker, request.participants)
+      const checked = await checkParticipants(caller.access, broker, requested)
       const participants = checked.filter((one): one is Participant => !TidemarkError.is(one))
       const refusal = checked.find(TidemarkError.is)
-      const ended = await transactions.coordinator.endLibrary(caller.access.principal, { ...request, participants, refusal })
-      return { ...ended, coordinatorId: config.nodeId }
+      return transactions.coordinator.endLibrary(caller.access.principal, { ...request, participants, refusal })
     },
-    remote: (node) => node.endTransaction(request),
   })
 }
 

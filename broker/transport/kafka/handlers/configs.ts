@@ -1,5 +1,4 @@
 /** DescribeConfigs, AlterConfigs and IncrementalAlterConfigs. */
-import { allNodesSupport } from '../../../../controller/metadata/feature-levels.ts'
 import { anyTopic } from '../../../../controller/metadata/lookup.ts'
 import { configLayers } from '../../../../controller/metadata/topic-defaults.ts'
 import type { ConfigResource } from '../../../../controller/requests/requests.ts'
@@ -67,11 +66,7 @@ async function configsOf({ broker, context }: KafkaCall, resource: Resource): Pr
   if (described?.error !== undefined) throw described.error
   const { image } = broker.view
   if (scope === 'group') return describeGroupConfigs(image.groupConfigs.get(name) ?? {})
-  if (scope === 'topic') {
-    const configs = describeTopicConfigs(configLayers(image.clusterConfigs, anyTopic(image, name)))
-    // The setting cannot be used during an upgrade, and a mirror concludes from its presence that every node retains markers.
-    return allNodesSupport(image, 'required-schemas') ? configs : configs.filter((config) => config.name !== 'schema.required')
-  }
+  if (scope === 'topic') return describeTopicConfigs(configLayers(image.clusterConfigs, anyTopic(image, name)))
   if (name === '') return describeClusterConfigs(image)
   // Only the node itself has its static configuration, so Kafka clients send the request to that node.
   const config = { ...broker.config, defaultReplicas: defaultReplicas(broker) }

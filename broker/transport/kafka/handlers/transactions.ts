@@ -33,9 +33,6 @@ const FENCED_SINCE = { initProducerId: 4, addPartitions: 2, addOffsets: 2, endTx
 /** The first version of each API whose clients know TRANSACTION_ABORTABLE. */
 const ABORTABLE_SINCE = { produce: 11, addOffsets: 4, txnOffsetCommit: 4, endTxn: 4 } as const
 
-/** The first FindCoordinator version that librdkafka does not send. */
-const UNSUPPORTED_VERSION_IS_FATAL_SINCE = 3
-
 export interface FoundCoordinator {
   readonly key: string
   readonly nodeId: number
@@ -54,10 +51,7 @@ export async function findCoordinators(call: KafkaCall, ids: readonly string[]):
     const key = ids[at] as string
     if (!TidemarkError.is(node)) return { key, nodeId: node.nodeId, host: node.host, port: node.port, errorCode: 0, errorMessage: null }
     logRefusal(call, key, node)
-    // librdkafka retries every error of this API except an authorization failure, and shows the message only for that one.
-    const isRetriedForever = node.code === 'UPGRADE_REQUIRED' && call.version < UNSUPPORTED_VERSION_IS_FATAL_SINCE
-    const errorCode = isRetriedForever ? KAFKA_CODE.transactionalIdAuthorizationFailed : coordinatorCodeOf(node, call.version, 0)
-    return { key, nodeId: -1, host: '', port: -1, errorCode, errorMessage: node.message }
+    return { key, nodeId: -1, host: '', port: -1, errorCode: coordinatorCodeOf(node, call.version, 0), errorMessage: node.message }
   })
 }
 
