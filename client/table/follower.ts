@@ -15,8 +15,8 @@ import { type Probe, probeTopic } from './probe.ts'
 const RELOAD_BACKOFF_MAX_MS = 10_000
 /** The time allowed for a load if `delete.retention.ms` is lower. It doubles with each abandoned load, so that one eventually finishes. */
 const LOAD_TIME_MIN_MS = 1000
-/** After this many abandoned loads, one that may have missed a tombstone is used with a warning, so that the table still opens. */
-const ABANDONED_LOADS_MAX = 3
+/** The table reports an error after this many consecutive loads that may have missed a tombstone. */
+const OVERTAKEN_LOADS_MAX = 4
 
 /** Errors that another load would only repeat. */
 const FINAL_ERRORS: ReadonlySet<ErrorCode> = new Set(['TABLE_TOO_LARGE', 'USAGE'])
@@ -59,6 +59,8 @@ export class Follower {
   #endBackoff: PromiseWithResolvers<void> | undefined
   /** The number of consecutive loads that became obsolete before they finished. */
   #abandonedCount = 0
+  /** The number of those that may have missed a tombstone. */
+  #overtakenCount = 0
   /** If the topic has grown since the table opened: the ends of its former partitions at the last load. */
   #formerEnds: Probe['ends'] = []
 
@@ -199,6 +201,7 @@ export class Follower {
     this.#reader = reader
     this.#failure = undefined
     this.#abandonedCount = 0
+    this.#overtakenCount = 0
     reader.checkMetadata(client.lastKnownTopic(topic) ?? reader.info)
     for (const _ of sink.finishLoad()) {
       if (client.slice.isSpent()) await client.slice.next()
@@ -226,16 +229,11 @@ export class Follower {
     if (isOpen && !isRepeated) this.#parts.report(error)
   }
 
-  #onMissedTombstone(partition: number): boolean {
-    if (this.#abandonedCount < ABANDONED_LOADS_MAX) return true
-    const { client, topic } = this.#parts
-    const problem = `may contain deleted keys, because tombstones of partition ${partition} expire faster than the table loads`
-    client.warnings.warn(
-      'TIDEMARK_TABLE_ERROR',
-      `table ${topic}`,
-      `${problem}; raise the topic's delete.retention.ms, and open the table again`,
-    )
-    return false
+  #onMissedTombstone(partition: number): TidemarkError | undefined {
+    this.#overtakenCount++
+    if (this.#overtakenCount < OVERTAKEN_LOADS_MAX) return undefined
+    const cause = `tombstones of ${this.#parts.topic}-${partition} expire faster than the table loads`
+    return new TidemarkError('STALLED', `the table could contain deleted keys, because ${cause}; raise the topic's delete.retention.ms`)
   }
 
   #warnStale(error: TidemarkError): void {

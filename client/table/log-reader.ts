@@ -39,8 +39,8 @@ export interface LogReaderOptions {
   advanced(partition: number): void
   /** Called when the topic's offsets could not be fetched within the request timeout. Reading continues. */
   retrying(error: TidemarkError): void
-  /** Called if a tombstone of this partition may have expired before it was read. Returns true if the topic must be loaded again. */
-  missedTombstone(partition: number): boolean
+  /** Called if a tombstone of this partition may have expired before it was read. Reading ends, with the returned error if any. */
+  missedTombstone(partition: number): TidemarkError | undefined
 }
 
 export class LogReader {
@@ -294,7 +294,10 @@ export class LogReader {
     // Retention or `deleteRecords` has removed records, so their keys must leave the table.
     if (probe.starts.some((start, partition) => start > (this.#initial.starts[partition] ?? 0))) this.#becomeObsolete()
     const suspect = this.#options.gaps.verify(probe)
-    if (suspect !== undefined && this.#options.missedTombstone(suspect)) this.#becomeObsolete()
+    if (suspect !== undefined) {
+      this.#failure ??= this.#options.missedTombstone(suspect)
+      this.#becomeObsolete()
+    }
     this.#fetcher.followLeaders()
     this.#latestProbe = probe
     this.#pendingProbe ??= probe

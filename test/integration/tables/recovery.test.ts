@@ -146,17 +146,17 @@ async function openWhileTombstonesExpire(name: string, count: number) {
     await cluster.tm.admin.alterConfigs(Flags, { set: { 'delete.retention.ms': '1d' } })
     client.reconnect()
   }
-  return { keys: [...(await opening).keys()].sort(), warnings: client.warnings.filter((text) => text.includes('deleted keys')) }
+  return [...(await opening).keys()].sort()
 }
 
 it('restarts a load during which a tombstone expired ahead of it, even before its deadline', async () => {
-  expect(await openWhileTombstonesExpire('overtaken', 3)).toEqual({ keys: ['k0', 'k1'], warnings: [] })
+  expect(await openWhileTombstonesExpire('overtaken', 3)).toEqual(['k0', 'k1'])
 })
 
-it('opens with a warning if a tombstone expires ahead of four loads in a row', async () => {
-  expect(await openWhileTombstonesExpire('always-overtaken', 4)).toEqual({
-    keys: ['deleted3', 'k0', 'k1'],
-    warnings: [expect.stringContaining("raise the topic's delete.retention.ms")],
+it('fails instead of opening with a deleted key if a tombstone expires ahead of four loads in a row', async () => {
+  await expect(openWhileTombstonesExpire('always-overtaken', 4)).rejects.toMatchObject({
+    code: 'STALLED',
+    message: expect.stringContaining("raise the topic's delete.retention.ms"),
   })
 })
 
