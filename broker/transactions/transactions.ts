@@ -87,7 +87,7 @@ export class Transactions {
   /** Asks the coordinator about an open transaction, in one attempt. */
   inquire(inquiry: Inquiry): Promise<Resolution> {
     const resolution = Promise.withResolvers<Resolution>()
-    if (this.#waiting.push({ inquiry, resolution }) === 1) this.#broker.runtime.timers.nextTurn(() => this.#sendInquiries())
+    if (this.#waiting.push({ inquiry, resolution }) === 1) this.#broker.runtime.timers.nextTurn(() => void this.#sendInquiries())
     return resolution.promise
   }
 
@@ -106,10 +106,12 @@ export class Transactions {
     this.coordinator.close(reason)
   }
 
-  #sendInquiries(): void {
+  async #sendInquiries(): Promise<void> {
     const waiting = this.#waiting
     this.#waiting = []
     try {
+      // Stored data can have an open transaction although no producer was ever allocated. Only a coordinator can confirm that.
+      if (this.topic.metadata === undefined) await this.enable()
       for (const [partition, ofShard] of Map.groupBy(waiting, ({ inquiry }) => this.coordinatorOfProducer(inquiry.producerId).partition))
         for (let at = 0; at < ofShard.length; at += INQUIRIES_MAX) void this.#sendTo(partition, ofShard.slice(at, at + INQUIRIES_MAX))
     } catch (error) {

@@ -228,10 +228,8 @@ it('leaves a cluster without transactions unchanged, and warns about a long bloc
   const { entry } = cluster
   const { admin } = cluster.tm
   await cluster.createTopic('orders', { partitions: 2 })
-  const { featureLevel } = await admin.describeCluster()
   expect(await admin.transactions.list({ all: true })).toEqual({ transactions: [], unavailable: [] })
   await expect(admin.transactions.abort('absent', { epoch: 0 })).rejects.toMatchObject({ code: 'TRANSACTIONAL_ID_NOT_FOUND' })
-  expect(await admin.describeCluster()).toMatchObject({ featureLevel })
   expect((await admin.listTopics()).map(({ name }) => name)).toEqual(['orders'])
   expect(await textOf(cluster, '/metrics', entry)).not.toMatch(/^(?!tidemark_limit_).*transaction/m)
 

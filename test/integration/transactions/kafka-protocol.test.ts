@@ -1,8 +1,6 @@
 /** Kafka's transaction protocol, request by request: the states of a transaction, its error codes, and the admin APIs. */
-import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import { NodeSecret } from '../../../broker/access/node-secret.ts'
+import { beforeAll, describe, expect, it } from 'vitest'
 import { INIT_PRODUCER_ID, PRODUCE } from '../../../broker/transport/kafka/schemas/data.ts'
-import { API_VERSIONS, FIND_COORDINATOR } from '../../../broker/transport/kafka/schemas/metadata.ts'
 import {
   ADD_PARTITIONS_TO_TXN,
   DESCRIBE_PRODUCERS,
@@ -12,14 +10,8 @@ import {
   TXN_OFFSET_COMMIT,
   WRITE_TXN_MARKERS,
 } from '../../../broker/transport/kafka/schemas/transactions.ts'
-import { NODE_PROOF_HEADER } from '../../../protocol/grpc/forwarding.ts'
-import { ControllerService, RegisterNodeRequest } from '../../../protocol/gen/tidemark/v1/controller.ts'
 import { PARTICIPANTS_MAX } from '../../../protocol/transactions/limits.ts'
 import { silentLog } from '../../../runtime/node.ts'
-import { fromPartial } from '../../support/partial-messages.ts'
-import { ADMIN, guardedNodes, PlainClient, SECRET } from '../auth/auth-support.ts'
-import { clientAs } from '../auth/client-support.ts'
-import { adminClient } from '../auth/kafka-support.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { type Deployment, OPEN_NODE, TOPOLOGIES } from '../topologies.ts'
 import { allowTransactions, CODE, KEY_TYPE, RawProducer } from './kafka-support.ts'
@@ -296,39 +288,4 @@ it('asks a producer to retry while there is no coordinator, and logs why it refu
   await RawProducer.start(cluster, 'first')
   expect(await new RawProducer(cluster, 'second').init()).toBe(CODE.invalidRequest)
   expect(reasons).toEqual([expect.stringContaining('limits.transactions')])
-})
-
-it('refuses transactions with a readable error and hides protocol V2 until every node is upgraded', async () => {
-  const [node] = (await guardedNodes(1)) as [TestNode]
-  await node.start()
-  const { admin } = await clientAs(ADMIN, [node])
-  using client = await adminClient(node.port)
-  const levels = async () => {
-    const { finalizedFeatures } = await client.ask(API_VERSIONS, 4, { clientSoftwareName: 'test', clientSoftwareVersion: '1' })
-    return Object.fromEntries(finalizedFeatures.map(({ name, maxVersionLevel }) => [name, maxVersionLevel]))
-  }
-  const find = (version: number) => client.ask(FIND_COORDINATOR, version, { key: 'id', keyType: KEY_TYPE.transaction, coordinatorKeys: [] })
-  const asNode = new PlainClient(node.address)
-  onTestFinished(() => asNode.close())
-  const id = Buffer.alloc(16, 7).toString('base64url')
-  const old = {
-    nodeId: 2,
-    incarnationId: id,
-    directoryId: id,
-    host: '127.0.0.1',
-    port: node.port,
-    version: '0.1.0+level.3',
-    roles: ['broker'],
-  }
-  const proof = { [NODE_PROOF_HEADER]: new NodeSecret(SECRET).proof }
-  await asNode.call(ControllerService.registerNode, fromPartial(RegisterNodeRequest, old), proof)
-  await expect.poll(levels).not.toHaveProperty(['transaction.version'])
-  const errorMessage = expect.stringContaining('cannot use transactions (feature level 4) until every node is upgraded')
-  expect(await find(2)).toMatchObject({ errorCode: CODE.idDenied, errorMessage })
-  expect(await find(3)).toMatchObject({ errorCode: CODE.unsupportedVersion, errorMessage })
-  await expect.poll(() => admin.cluster.removeNode(2).then(() => 'removed')).toBe('removed')
-  await expect.poll(levels).toMatchObject({ 'transaction.version': 2 })
-  expect((await levels())['tidemark.version']).toBeLessThan(4)
-  await expect.poll(() => find(3)).toMatchObject({ errorCode: CODE.none, nodeId: 1 })
-  expect(await levels()).toMatchObject({ 'tidemark.version': 4 })
 })

@@ -179,6 +179,19 @@ it('aborts a hanging transaction, but not on the word of a coordinator that cann
     await expect(bank.write(producer)).rejects.toMatchObject({ code: 'INVALID_PRODUCER_EPOCH' })
   }))
 
+it('aborts a stored transaction in a cluster that has no coordinator yet', () =>
+  play({ config: CONFIG }, async (s) => {
+    await s.cluster.run(s.admin.createTopic(TOPIC, { partitions: 1, replicas: 3 }))
+    await s.advance(500)
+    const partition = s.cluster.partitionOf(s.node(s.cluster.stateOf(TOPIC)?.leader ?? -1), TOPIC) as Partition
+    const builder = new BatchBuilder()
+    builder.append(null, Buffer.from('transfer'), 0)
+    partition.append(builder.buildSync('none', { id: 7, epoch: 0, baseSequence: 0, isTransactional: true }))
+    expect(s.cluster.image.topics.has(TRANSACTION_STATE_TOPIC)).toBe(false)
+    await s.advance(10_000)
+    expect(partition.stableOffset).toBe(2)
+  }))
+
 it('refuses a batch that arrives after the marker of its transaction', () =>
   playBank(async (s, bank, producer) => {
     await s.cluster.run(bank.end(producer, false))
