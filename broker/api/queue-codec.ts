@@ -14,7 +14,7 @@ import {
   type WorkResponse,
 } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { ORDERINGS, policyOf } from '../../protocol/jobs/queue-policy.ts'
-import { encodeOrdering, explainRefusedPolicy } from '../../protocol/jobs/queue-policy-wire.ts'
+import { encodeOrdering } from '../../protocol/jobs/queue-policy-wire.ts'
 import { fromRecordMessage, toRecordMessage } from '../../protocol/records/record-message.ts'
 import type { JobResponse } from '../queues/leader/job-request.ts'
 import type { PeekedJob, QueueDescription } from '../queues/operations/describe-queues.ts'
@@ -84,7 +84,7 @@ export function decodeWorkResponse(
   { settlements }: PartitionWorkRequest,
   { error, jobs, lost, waitedMs, warning }: WorkResponse,
 ): JobResponse {
-  if (error !== undefined) throw explainRefusedPolicy(fromErrorDetail(error))
+  if (error !== undefined) throw fromErrorDetail(error)
   const settlementsOf = (listed: readonly LostJob[]): Settlement[] =>
     settlements.filter(({ offset, attempt }) => listed.some((one) => one.offset === offset && one.attempt === attempt))
   return {

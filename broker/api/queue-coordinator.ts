@@ -12,7 +12,7 @@ import type {
   VerifyPermitsRequest,
 } from '../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { Broker } from '../broker.ts'
-import { changeShared, hasPolicies } from '../queues/coordinator/shared-calls.ts'
+import { changeShared } from '../queues/coordinator/shared-calls.ts'
 import type { MethodTable } from '../records/method.ts'
 import { THIS_NODE } from '../records/router.ts'
 import { coded, same } from './coded.ts'
@@ -77,8 +77,6 @@ export const QUEUE_COORDINATOR_METHODS: MethodTable<Broker, 'QueueCoordinator'> 
   'QueueCoordinator/ReleaseHolds': { run: (_, { queues }, request: ReleaseHoldsRequest) => queues.holds.releaseInShard(request) },
   'QueueCoordinator/Refresh': {
     run: async (_, broker, { topic, keepsPosition, needsReport, ...place }) => {
-      // The caller may have just raised the feature level, below which the leader does not read the shared state.
-      if (keepsPosition !== true && !hasPolicies(broker)) await broker.catchUp.sync()
       return { waitingCount: broker.queues.refresh(topic, place, keepsPosition, needsReport) }
     },
   },

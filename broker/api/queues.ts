@@ -1,5 +1,4 @@
 /** Queues and their jobs. */
-import { checkAllNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import type { PurgeQueuesRequest, PurgeQueuesResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { audited } from '../access/audit/audited.ts'
 import type { RequestContext } from '../access/request-context.ts'
@@ -67,7 +66,6 @@ export const QUEUE_METHODS: MethodTable<Broker, 'Queues' | 'Jobs'> = {
 async function purge(context: RequestContext, broker: Broker, request: PurgeQueuesRequest): Promise<PurgeQueuesResponse> {
   const { topic, group, freeDedupe } = request
   if (freeDedupe !== true) return purgeJobs(context, broker, request)
-  checkAllNodesSupport(broker.view.image, 'job-retries')
   const response = await purgeJobs(context, broker, request)
   for (const { partition, error } of response.partitions) if (error === undefined) await freePurged(broker, { topic, group, partition })
   return { ...response, freeDedupe }

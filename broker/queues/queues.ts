@@ -2,8 +2,6 @@
  * The queue subsystem of a node. It has the coordinator for the queue state that this node stores. For each partition that this node leads,
  * it also has one `PartitionQueue` per group with active workers.
  */
-import { enableFeature } from '../../controller/requests/enable-feature.ts'
-import { allNodesSupport, levelOf } from '../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/naming/ids.ts'
 import { QUEUE_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
@@ -179,7 +177,7 @@ export class Queues {
     const known = this.#queues.get(key)
     if (known?.partition === partition) return known.queue
     known?.queue.dropRecords()
-    const { runtime, purgatory, view, readMemory, controller, counters, failingTasks } = this.#broker
+    const { runtime, purgatory, view, readMemory, counters, failingTasks } = this.#broker
     const onUndecodable = counters.undecodable.counterOf({ kind: 'queue', group, topic: partition.topic })
     const isCurrent = (): boolean => partition.isLeader && this.#queues.has(key)
     const subject = { name: `queue ${group} of ${partition.name}`, key, topic: partition.topic, group, isCurrent }
@@ -195,17 +193,10 @@ export class Queues {
       decide: (request) => this.#decide(partition.topic, queueId, request),
       consumerCountOf: (worker) => consumerCountOf(view.image, partition.topic, worker),
       isAddedLater: () => this.#isAddedLater(queueId),
-      shared: sharedQueue(
-        { ...this.#sharedDeps, controller },
-        { group, topic: partition.topic, topicId: partition.topicId },
-        partition.partition,
-      ),
+      shared: sharedQueue(this.#sharedDeps, { group, topic: partition.topic, topicId: partition.topicId }, partition.partition),
       options: {
         name: { group, topic: partition.topic },
         time: this.#broker.time,
-        isEnabled: () => view.image.featureLevel >= levelOf('job-options'),
-        enable: () => enableFeature(this.#broker, 'job-options'),
-        allowsCopyTokens: () => allNodesSupport(view.image, 'job-retries'),
         claim: (call) => this.#claim(queueId, partition, call),
         finishedAmong: (offsets) => this.jobs.finishedAmong({ group, topic: partition.topic, partition: partition.partition }, offsets),
       },
@@ -350,9 +341,9 @@ export class Queues {
     if (queueId.partition === 0 || (await this.#peek(queueId)).nextOffset !== undefined) return false
     const { nextOffset, initialPartitionCount } = await this.#peek({ ...queueId, partition: 0 })
     if (initialPartitionCount !== undefined) return queueId.partition >= initialPartitionCount
-    // Partition 0 has no stored partition count, so its queue is missing or was created by an earlier version. If that queue exists and all
-    // nodes are upgraded, the group started before the upgrade, and this partition counts as added later.
-    return nextOffset !== undefined && allNodesSupport(this.#broker.view.image, 'queue-origin')
+    // Partition 0 has no stored partition count, so its queue is missing or was created by an earlier version. In the second case, the group
+    // started before the upgrade, and this partition counts as added later.
+    return nextOffset !== undefined
   }
 
   async #peek(queueId: QueueId, max = 0): Promise<PeekResult> {

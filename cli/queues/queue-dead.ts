@@ -34,7 +34,7 @@ const SKIP_REASON_TEXT: Readonly<Record<DeadLetterSkipReason, string>> = {
   'no-schema': 'the record does not have the schema that the topic requires',
   'too-large': 'larger than max.message.bytes, even compressed, or than max.decompressed.message.bytes',
   'no-partition': 'the original partition does not exist',
-  leased: 'leased by a worker or an older client',
+  leased: 'leased by a worker',
 }
 
 /** For each skip reason, the maximum number of skipped dead letters whose original partition and offset are printed. */

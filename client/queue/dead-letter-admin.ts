@@ -243,17 +243,10 @@ class Pager {
       requestId,
       allGroups,
     }
-    try {
-      const control = { signal, attemptTimeoutMs: ATTEMPT_TIMEOUT_MS, ...(!dryRun && { onAttempt: this.#attempts.onAttempt }) }
-      const shouldRetry = ({ code }: TidemarkError): boolean => code !== 'BACKLOG_FULL'
-      const send = (): Promise<Page> => this.#whenRoom(() => this.#client.call(this.#rpc, request, { ...control, shouldRetry }))
-      return await (this.#options.dryRun === true ? send() : this.#attempts.run(send))
-    } catch (error) {
-      if (!TidemarkError.is(error) || error.code !== 'UNSUPPORTED') throw error
-      const message =
-        'the cluster is too old to list, redrive or drop dead letters for this client; upgrade every node, or use a client of its version'
-      throw new TidemarkError('UPGRADE_REQUIRED', message, { cause: error, outcome: 'failed' })
-    }
+    const control = { signal, attemptTimeoutMs: ATTEMPT_TIMEOUT_MS, ...(!dryRun && { onAttempt: this.#attempts.onAttempt }) }
+    const shouldRetry = ({ code }: TidemarkError): boolean => code !== 'BACKLOG_FULL'
+    const send = (): Promise<Page> => this.#whenRoom(() => this.#client.call(this.#rpc, request, { ...control, shouldRetry }))
+    return this.#options.dryRun === true ? send() : this.#attempts.run(send)
   }
 
   /** Repeats a request for as long as the topic is at its backlog limit. */

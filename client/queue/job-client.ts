@@ -9,7 +9,7 @@ import { checkCall, checkKnown, type KnownOptions } from '../known-options.ts'
 import { decodeField } from '../serialization.ts'
 import type { Codec } from '../topic.ts'
 import { parseJson } from '../plain-json.ts'
-import { idsUnsupportedError, jobPollsOf, selectJobs } from './job-polls.ts'
+import { jobPollsOf, selectJobs } from './job-polls.ts'
 import type { QueueName } from './types.ts'
 import { withJson } from '../json-form.ts'
 import { exactInteger } from '../consumer/positions.ts'
@@ -107,8 +107,7 @@ export class JobClient<Result> {
     const { signal } = options
     const { partition, offset, id } = this.#check(job)
     const request = { ...this.#queue, partition, ...selectJobs([id ?? offset]), maxWaitMs: 0, finishedOnly: false, listsDependencies: true }
-    const [status] = (await this.#client.call('describeJobs', request, { signal })).jobs
-    if (status === undefined) throw idsUnsupportedError()
+    const [status] = (await this.#client.call('describeJobs', request, { signal })).jobs as [JobStatusMessage]
     return withJson(await this.#decode(partition, status))
   }
 
@@ -149,7 +148,6 @@ export class JobClient<Result> {
     checkKnown(options, KNOWN_CANCEL, 'queue.cancel')
     const { signal, freeDedupe } = options
     const response = await this.#client.call('cancelJob', { ...this.#queue, ...this.#check(job), freeDedupe }, { signal })
-    checkFreed(options, response)
     if (response.job?.warning !== undefined) this.#warn(response.job.warning, options)
     return response.job?.state === JobState.CANCELLED
   }
@@ -202,8 +200,7 @@ export class JobClient<Result> {
 
   #check(job: JobId | string): { readonly partition: number; readonly offset: number; readonly id?: string } {
     if (typeof job === 'string') {
-      // A node of an earlier version ignores the id, and must find no job at the offset.
-      if (this.owns(job)) return { partition: parseJobId(job).partition, offset: Number.MAX_SAFE_INTEGER, id: job }
+      if (this.owns(job)) return { partition: parseJobId(job).partition, offset: 0, id: job }
       throw new TidemarkError('USAGE', `the job ${job} is not in the queue of group ${this.#queue.group} on topic ${this.#queue.topic}`)
     }
     const { topic = this.#queue.topic, partition, offset: given } = job ?? {}
@@ -230,14 +227,6 @@ export function retryFieldsOf({ nextAttemptMs, errors }: JobStatusMessage): Pick
     ...(nextAttemptMs !== undefined && { nextAttemptAt: nextAttemptMs }),
     ...(errors && { errors: errors.errors.map(({ attempt, failedMs, reason }) => ({ attempt, failedAt: failedMs, reason })) }),
   }
-}
-
-/** Throws if a node of an earlier version has ignored `freeDedupe`. */
-export function checkFreed(options: Pick<CancelJobOptions, 'freeDedupe'>, response: { readonly freeDedupe?: boolean | undefined }): void {
-  if (options.freeDedupe === true && response.freeDedupe !== true)
-    throw new TidemarkError('UPGRADE_REQUIRED', 'the node runs an earlier version, which has ignored freeDedupe', {
-      outcome: 'indeterminate',
-    })
 }
 
 /** The job client of each `Queue`, through which a job reads the results of its dependencies. */

@@ -41,8 +41,3 @@ export function encodeProgress(progress: unknown): string {
   checkProgressSize(text)
   return text
 }
-
-/** Rejects with `UPGRADE_REQUIRED` or `UNSUPPORTED` unless every node supports results. An older node would silently discard them. */
-export async function requireResultSupport(client: ClusterClient, { topic, group }: QueueName): Promise<void> {
-  await client.call('describeJobs', { topic, group, partition: 0, offsets: [], byId: undefined, maxWaitMs: 0, finishedOnly: false })
-}

@@ -104,7 +104,7 @@ export class JobPolls {
     })
   }
 
-  /** Rejects only if the group is mistyped, or the node does not support ids. */
+  /** Rejects only if the group is mistyped. */
   #checkGroup(key: JobKey): Promise<string | undefined> {
     const request = { ...this.#queue, ...selectJobs([key]), maxWaitMs: 0, finishedOnly: false }
     const check = async (kind: string): Promise<string | undefined> => {
@@ -113,8 +113,7 @@ export class JobPolls {
       // A worker may start at any time, so only the absence of a problem stays valid.
       if (TidemarkError.is(response) || response.jobs[0]?.warning !== undefined) this.#groupWarnings.delete(kind)
       if (TidemarkError.is(response)) throw response
-      if (response.jobs[0] === undefined) throw idsUnsupportedError()
-      return response.jobs[0].warning
+      return response.jobs[0]?.warning
     }
     return this.#groupWarnings.getOrInsertComputed(typeof key, check)
   }
@@ -150,11 +149,6 @@ export class JobPolls {
       return (wait) => error.retriable || wait.end({ error })
     }
   }
-}
-
-/** A node of an earlier version responds to a request for ids with an empty list. */
-export function idsUnsupportedError(): TidemarkError {
-  return new TidemarkError('UPGRADE_REQUIRED', 'the node does not support job ids, so the id is from another cluster')
 }
 
 /** The fields of a `DescribeJobs` request that select these jobs. */

@@ -5,7 +5,6 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/records/filter.ts'
 import { DescribeJobsRequest } from '../../protocol/gen/tidemark/v1/jobs.ts'
 import { type PeekedJob as WirePeeked, type ResetQueueRequest, WorkRequest } from '../../protocol/gen/tidemark/v1/queues.ts'
-import { explainRefusedPolicy } from '../../protocol/jobs/queue-policy-wire.ts'
 import { fromRecordMessage } from '../../protocol/records/record-message.ts'
 import { parseTime, type Time } from '../../protocol/text/times.ts'
 import { allOf } from '../../runtime/concurrently.ts'
@@ -16,7 +15,7 @@ import { checkCall, checkKnown, type KnownOptions } from '../known-options.ts'
 import { callLeader, partitionError } from '../leader-calls.ts'
 import type { Message } from '../types.ts'
 import { DeadLetterAdmin } from './dead-letter-admin.ts'
-import { checkFreed, type JobStatus, retryFieldsOf } from './job-client.ts'
+import { type JobStatus, retryFieldsOf } from './job-client.ts'
 import { checkQueueName } from './settings.ts'
 import type { QueueName } from './types.ts'
 import { withJson } from '../json-form.ts'
@@ -196,7 +195,6 @@ export class QueueAdmin {
     const request = { topic, group, partitions: [...partitions], freeDedupe: options.freeDedupe }
     const response = await attempts.run(() => this.#client.call('purgeQueues', request, attempts))
     attempts.throwIfAny(response.partitions)
-    checkFreed(options, response)
     return response.partitions.reduce((sum, { purged }) => sum + purged, 0)
   }
 
@@ -211,12 +209,7 @@ export class QueueAdmin {
     checkKnown(options, { freeDedupe: true, signal: true }, 'queues.purgeCompletely')
     const { topic, group } = checkQueueName(queue)
     const request = { topic, group, partitions: [], complete: true, freeDedupe: options.freeDedupe }
-    const { partitions, delayedCancelled, delayedKept = 0, ...response } = await change(this.#client, 'purgeQueues', request, options)
-    checkFreed(options, response)
-    if (delayedCancelled === undefined)
-      throw new TidemarkError('UPGRADE_REQUIRED', 'the node runs an earlier version, which purges only waiting jobs', {
-        outcome: 'indeterminate',
-      })
+    const { partitions, delayedCancelled = 0, delayedKept = 0 } = await change(this.#client, 'purgeQueues', request, options)
     return { purged: partitions.reduce((sum, { purged }) => sum + purged, 0), delayedCancelled, delayedKept }
   }
 
@@ -251,9 +244,7 @@ export class QueueAdmin {
       throw new TidemarkError('USAGE', 'setFilter requires a filter; pass [] to remove the filter')
     const target = { $case: 'filter' as const, value: { conditions: [...Filter.from(filter).conditions] } }
     const request = { topic, group, partitions: [], dryRun: false, target }
-    await change(this.#client, 'resetQueue', request, options).catch((error: unknown) => {
-      throw explainRefusedPolicy(TidemarkError.from(error))
-    })
+    await change(this.#client, 'resetQueue', request, options)
   }
 
   /** Deletes the state of the queue, but not its records or dead letters. Rejects with `NON_EMPTY_GROUP` while it has workers. */

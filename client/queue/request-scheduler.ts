@@ -10,7 +10,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JobOutcome, type WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { policyOf } from '../../protocol/jobs/queue-policy.ts'
-import { encodeOrdering, explainRefusedPolicy } from '../../protocol/jobs/queue-policy-wire.ts'
+import { encodeOrdering } from '../../protocol/jobs/queue-policy-wire.ts'
 import { backoffMs, cancelled } from '../../protocol/retry.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'
@@ -306,7 +306,7 @@ export class RequestScheduler {
     const { partition } = request
     this.#clearInFlight(request)
     if (response.error !== undefined) {
-      this.#onRequestError(request, explainRefusedPolicy(partitionError(response.error)))
+      this.#onRequestError(request, partitionError(response.error))
       return
     }
     // A retirement follows every failure, so its success does not show that the partition has recovered.

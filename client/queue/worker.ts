@@ -17,7 +17,7 @@ import { BlockDetector } from '../block-detector.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { waitAtMost, withRetries } from '../../protocol/retry.ts'
 import { JobDecoder } from './job-decoder.ts'
-import { encodeProgress, prepareResults, requireResultSupport } from './job-output.ts'
+import { encodeProgress, prepareResults } from './job-output.ts'
 import { Lease, type PendingSettlement } from './lease.ts'
 import type { InFlightRequest } from './queue-partition.ts'
 import { RequestScheduler } from './request-scheduler.ts'
@@ -97,9 +97,7 @@ export class Worker {
   async start(): Promise<void> {
     const describe = async () => {
       const info = await this.#client.refresh(this.#settings.topic, true)
-      if (this.#settings.results === undefined) return info
-      await requireResultSupport(this.#client, this.#settings)
-      await prepareResults(this.#client, this.#settings, this.#settings.results)
+      if (this.#settings.results !== undefined) await prepareResults(this.#client, this.#settings, this.#settings.results)
       return info
     }
     // A worker that starts during an outage waits for its end, as a running one does.

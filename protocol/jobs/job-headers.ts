@@ -84,7 +84,7 @@ export function parseJobHeaders(headers: readonly HeaderEntry[], topic: string):
   return { token: owned?.token, dedupe, expiresMs: expires === undefined ? undefined : Number(expires), after, runsAfterFailure }
 }
 
-/** Like `parseJobHeaders`, but ignores malformed options. The queue dead-letters such a job, unless its leader runs an earlier version. */
+/** Like `parseJobHeaders`, but ignores malformed options. The queue dead-letters such a job. */
 export function validJobHeaders(headers: readonly HeaderEntry[], topic: string): JobHeaders | undefined {
   try {
     return parseJobHeaders(headers, topic)

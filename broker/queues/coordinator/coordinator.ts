@@ -7,7 +7,6 @@
  */
 import type { OffsetGaps } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { gapsOf } from '../../../controller/metadata/archives.ts'
-import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import type { MetadataView } from '../../../controller/feed/metadata-view.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -216,7 +215,6 @@ export class QueueCoordinator {
       leasesMax: settings.leases,
       unfinishedMax: this.capacity(settings.unfinished, known?.trackedCount ?? 0, JOB),
       isMemoryFull: this.#parts.stateMemory.usedBytes >= this.#parts.stateMemory.maxBytes,
-      allowsBacklogs: allNodesSupport(view.image, 'key-backlogs'),
       isCompacted: config !== undefined && isCompacted(config),
       gaps: this.#gapsOf(queueId, request.gaps),
       rules: this.#rulesOf(queueId),
@@ -280,7 +278,7 @@ export class QueueCoordinator {
   #allowedAdvance(queue: LiveQueue, { advance }: RoundRequest): RoundRequest['advance'] {
     if (advance?.wanted === undefined) return advance
     const { report, wanted } = advance
-    if (this.advanceLeases.isRecalling(queue) || !allNodesSupport(this.#parts.view.image, 'advance-leases')) return { report }
+    if (this.advanceLeases.isRecalling(queue)) return { report }
     return { report, wanted: { ...wanted, leaseMs: wanted.leaseMs + LEASE_GRACE_MS } }
   }
 
@@ -459,9 +457,9 @@ export class QueueCoordinator {
     return this.advanceLeases.after(shard.entities.get(key), () => this.#change(shard, key, decide))
   }
 
-  /** Throws a retriable error if a job may be running under an advance lease. A leader of an earlier version would never report on it. */
+  /** Throws a retriable error if a job may be running under an advance lease. */
   #checkReported(topic: string, { progress, queueId: { group, partition } }: QueueState): void {
-    if (openAdvanceLease(progress) === undefined || !allNodesSupport(this.#parts.view.image, 'advance-leases')) return
+    if (openAdvanceLease(progress) === undefined) return
     const message = `the leader of ${topic}-${partition} has not reported yet whether group ${group} is running a job; try again`
     throw new TidemarkError('LEADER_NOT_AVAILABLE', message, { retryAfterMs: 100, outcome: 'failed' })
   }

@@ -1,6 +1,4 @@
 /** The calls to and from the coordinator of the state that the partitions of a queue share (`../limits/shared-state.ts`). */
-import { enableFeature } from '../../../controller/requests/enable-feature.ts'
-import { levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import type { TopicPartition } from '../../../protocol/naming/ids.ts'
@@ -118,8 +116,7 @@ export async function requestPermits(
   request: PermitRequest,
 ): Promise<PermitResponse> {
   const { permits } = await callPool(broker, pool ?? queueId, { permits: { ...request, member: linkTo(queueId, pool) } })
-  if (permits === undefined) throw new TidemarkError('UPGRADE_REQUIRED', 'cannot use limits.concurrency until every node is upgraded')
-  return permits
+  return permits as PermitResponse
 }
 
 /** Calls `Queues.refresh` on the leader of a partition. Never rejects. */
@@ -154,16 +151,9 @@ export function callShared(broker: SharedCallDeps, id: SharedId, request: Shared
   })
 }
 
-/** Whether any queue of the cluster can have shared state. */
-export function hasPolicies({ view }: Pick<NodeServices, 'view'>): boolean {
-  return view.image.featureLevel >= levelOf('queue-policies')
-}
-
-export function sharedQueue(broker: SharedCallDeps & Pick<NodeServices, 'controller'>, id: SharedId, partition: number): SharedQueue {
+export function sharedQueue(broker: SharedCallDeps, id: SharedId, partition: number): SharedQueue {
   return {
     name: id,
-    isEnabled: () => hasPolicies(broker),
-    enable: () => enableFeature(broker, 'queue-policies'),
     isNew: async () => (await listQueues(broker, id, broker.router.failoverMs)).every(({ isProvisional }) => isProvisional === true),
     call: (request) => callShared(broker, id, request),
     reserve: async (pool, starts) =>

@@ -11,7 +11,6 @@
  * destination log for the batch, because a partition's producer state expires after a day. If the batch is not there, it is sent again with
  * the same producer id and sequence, so that the leader can deduplicate it against an attempt that is still in flight.
  */
-import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import {
@@ -178,7 +177,7 @@ export class Redrive {
 
   /** Makes the ids of the written letters' jobs stand for the new records. */
   async #link({ topicId, partition, offsets }: PendingRedrive, letters: readonly Letter[], { baseOffset, count }: Written): Promise<void> {
-    const { view, queues } = this.#parts.broker
+    const { queues } = this.#parts.broker
     const copyOffsets = new Map(offsets.slice(0, count).map((offset, at) => [offset, baseOffset + at]))
     const jobs = letters.flatMap(({ record, origin }) => {
       const [token, copyOffset] = [tokenOf(applicationHeaders(record.headers), origin.topic), copyOffsets.get(record.offset)]
@@ -186,7 +185,6 @@ export class Redrive {
       const { group, offset, attempts, history } = origin
       return { group, offset, attempts, copyOffset, token: history.redriven > 0 ? copyTokenOf(token) : token }
     })
-    if (!allNodesSupport(view.image, 'job-retries')) return
     for (const [group, some] of Map.groupBy(jobs, (job) => job.group))
       await queues.retries.requestLinks({ group, topicId, partition, jobs: some })
   }

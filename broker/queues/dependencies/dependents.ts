@@ -2,8 +2,6 @@
  * Unblocks or fails the dependent jobs of a coordinator's queues. The queue state says only that a job is blocked. Its dependencies are
  * read from its record, and a new coordinator checks them all again.
  */
-import { enableFeature } from '../../../controller/requests/enable-feature.ts'
-import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type JobHeaders, validJobHeaders } from '../../../protocol/jobs/job-headers.ts'
@@ -115,12 +113,10 @@ export class Dependents {
 
   /** Commits and removes the first verdicts. */
   async #store(verdicts: Verdict[], { source, queueId }: QueuePlace): Promise<void> {
-    const { view, config, queues } = this.#broker
+    const { config, queues } = this.#broker
     const some = verdicts.slice(0, DECIDED_JOBS_MAX)
-    const hasCauses = some.some(({ cause }) => cause !== undefined) && allNodesSupport(view.image, 'job-retries')
-    if (hasCauses) await enableFeature(this.#broker, 'job-retries')
     await queues.coordinator.change(source.name, queueId, (state, nowMs) => {
-      const causesMax = hasCauses ? queues.coordinator.capacity(config.queues.unfinished, state.options.causes.size, FAILED_DEPENDENT) : 0
+      const causesMax = queues.coordinator.capacity(config.queues.unfinished, state.options.causes.size, FAILED_DEPENDENT)
       return { records: unblock(state, some, nowMs, causesMax), respond: () => undefined }
     })
     verdicts.splice(0, some.length)

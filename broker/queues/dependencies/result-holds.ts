@@ -5,7 +5,6 @@
  * as of the time at which that queue's oldest unfinished job was added. This needs no state for each job, and covers jobs that are delayed
  * or that no worker has reached. A deleted queue looks like one that no worker has started, so its deletion releases its holds.
  */
-import { allNodesSupport, levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { JobRef } from '../../../protocol/jobs/job-ids.ts'
 import { HOLD_CACHE_MS } from '../../../protocol/jobs/job-options.ts'
@@ -59,8 +58,7 @@ export class ResultHolds {
 
   /** Removes the holds of a queue that is being deleted. A job that is added after this resolves places its holds again. */
   async release({ topicId, group }: Omit<QueueId, 'partition'>): Promise<void> {
-    const { view, router, queues, runtime } = this.#broker
-    if (!this.#isEnabled || !allNodesSupport(view.image, 'hold-release')) return
+    const { router, queues, runtime } = this.#broker
     const { name: topic, metadata } = queues.coordinator.topic
     const releases = (metadata?.partitions ?? []).map((_, shard) =>
       router.toLeader(
@@ -98,7 +96,7 @@ export class ResultHolds {
 
   /** The holds on a queue's results. */
   async of({ topic, topicId, group }: SharedId): Promise<readonly ResultHold[]> {
-    return this.#isEnabled ? (await this.#send({ topic, topicId, group, hold: undefined })).holds : []
+    return (await this.#send({ topic, topicId, group, hold: undefined })).holds
   }
 
   /** Runs on the coordinator. */
@@ -127,7 +125,7 @@ export class ResultHolds {
   /** The offset up to which retention may delete from the partition. `listed` has all queues, or is undefined if they are unknown. */
   async limitOf(partition: Partition, listed: () => readonly QueueSummary[] | undefined): Promise<number> {
     const { topic, records, highWatermark, config } = partition
-    if (!this.#isEnabled || !topic.endsWith('.results') || !Number.isFinite(config.retentionMs)) return highWatermark
+    if (!topic.endsWith('.results') || !Number.isFinite(config.retentionMs)) return highWatermark
     const queues = listed()
     // While a coordinator or a leader is unavailable, the results are kept.
     const heldMs = queues && (await this.#heldMs(topic, queues).catch(() => undefined))
@@ -149,10 +147,6 @@ export class ResultHolds {
       }
     }
     return heldMs
-  }
-
-  get #isEnabled(): boolean {
-    return this.#broker.view.image.featureLevel >= levelOf('job-options')
   }
 
   #send(request: HoldRequest): Promise<{ readonly holds: ResultHold[] }> {

@@ -112,8 +112,6 @@ export class CoordinatorView {
   /** `stalledUntilMs` is set if the leader has cut the scan short, and must not scan further until then. */
   update(status: QueueStatus, scanned: ScannedRange, stalledUntilMs?: number, isRescanBlocked = false): void {
     this.#isRescanBlocked = isRescanBlocked
-    // A coordinator of an earlier version ignores the report on an advance lease, so the skipped job must be scanned again.
-    if (this.#status?.advanceLeaseId !== undefined && status.nextOffset < this.#status.nextOffset) this.markOutdated()
     // Infer the limit on unfinished jobs only if the coordinator had already accepted this leader. Before that, a lack of progress may only
     // mean that the scan started at too high an offset.
     this.#isAtLimit = this.isLeaderAccepted && scanned.jobs.length > 0 && status.nextOffset <= scanned.from

@@ -30,11 +30,6 @@ export interface ClaimCall {
 export interface LeaderOptionsParts {
   readonly name: { readonly topic: string; readonly group: string }
   readonly time: Pick<ClusterTime, 'now'>
-  readonly isEnabled: () => boolean
-  /** Raises the feature level, because an earlier coordinator would ignore the options. */
-  readonly enable: () => Promise<void>
-  /** False while a node of an earlier version could be the coordinator. See `withoutCopyToken`. */
-  readonly allowsCopyTokens: () => boolean
   readonly claim: (call: ClaimCall) => Promise<ClaimResult>
   /** Returns those of the offsets whose jobs have finished. */
   readonly finishedAmong: (offsets: readonly number[]) => Promise<readonly number[]>
@@ -77,7 +72,7 @@ export class LeaderOptions {
 
   /** Call with each response of a coordinator that has accepted this leader. */
   accepted(leaderEpoch: number, { nextOffset }: QueueStatus): void {
-    const epoch = (this.#epoch ??= { leaderEpoch, forgetFrom: this.#parts.isEnabled() ? nextOffset : undefined, isForgetting: false })
+    const epoch = (this.#epoch ??= { leaderEpoch, forgetFrom: nextOffset, isForgetting: false })
     if (epoch.forgetFrom === undefined || epoch.isForgetting) return
     epoch.isForgetting = true
     this.#claim([]).catch(() => (epoch.isForgetting = false))
@@ -93,13 +88,12 @@ export class LeaderOptions {
 
   /** Returns the part of the scan that can be admitted, with its duplicates marked. */
   async prepare(range: ScannedRange, requests: readonly JobRequest[]): Promise<ScannedRange> {
-    const jobs = this.#parts.allowsCopyTokens() ? [...range.jobs] : range.jobs.map(withoutCopyToken)
+    const jobs = [...range.jobs]
     const firstIndex = jobs.findIndex(({ options }) => options !== undefined)
     // The position of the queue can still change until the coordinator has accepted this leader.
     if (this.#epoch === undefined || this.#clock.monotonic() < (this.#stall?.untilMs ?? 0)) return cut(range, jobs, firstIndex)
     const claiming = [...jobs.keys()].filter((at) => jobs[at]?.options?.claim !== undefined)
     try {
-      if (!this.#parts.isEnabled()) await this.#parts.enable()
       const claims = claiming.map((at) => jobs[at]?.options?.claim as Buffer)
       const { count, duplicates } = claims.length === 0 ? { count: 0, duplicates: [] } : await this.#claim(claims)
       for (const { index, ...duplicateOf } of duplicates) {
@@ -166,11 +160,6 @@ function missingPermission({ options }: ScannedJob, workers: readonly Access[]):
     if (worker !== undefined) return `${worker.principal} needs read on topic ${queue.topic} and describe on group ${queue.group}`
   }
   return undefined
-}
-
-/** An earlier coordinator derives no token from a redriven record, so it would fail a blocked job that has one as deleted. */
-function withoutCopyToken(job: ScannedJob): ScannedJob {
-  return job.options?.isCopy === true && job.options.hasDependencies ? { ...job, options: { ...job.options, token: '' } } : job
 }
 
 function isRunnable({ options }: ScannedJob, nowMs: number): boolean {

@@ -1,5 +1,6 @@
 /** The partition leader's part of filters, `ordering: 'latest'` and limits: determines what applies to each round. */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { JobStarts } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import type { Ordering } from '../../../protocol/jobs/queue-policy.ts'
 import type { Clock } from '../../../runtime/runtime.ts'
@@ -10,21 +11,16 @@ import type { QueueStatus, RoundPolicy, RoundResponse } from '../state/round.ts'
 import { MIXED_ORDERING_WINDOW_MS } from '../warnings.ts'
 import { sharingKey } from '../limits/queue-ranks.ts'
 import { RateSlot } from '../limits/rate-slot.ts'
-import type { TurnRequest } from '../limits/rate-turns.ts'
 import type { SharedRequest, SharedResponse } from '../limits/shared-state.ts'
 
 /** The state that all partitions of the queue share. */
 export interface SharedQueue {
   readonly name: { readonly group: string; readonly topic: string }
-  /** Whether the cluster has the feature level of queue policies. */
-  isEnabled(): boolean
-  /** Raises the feature level. Rejects with `UPGRADE_REQUIRED` while the cluster has an older node. */
-  enable(): Promise<void>
   /** Whether the queue has no state in any partition. */
   isNew(): Promise<boolean>
   call(request: SharedRequest): Promise<SharedResponse>
   /** Requests a time slot from the pool, or else from the queue's own state. Resolves with `SharedResponse.waitMs`. */
-  reserve(pool: RankedQueue | undefined, starts: TurnRequest): Promise<number>
+  reserve(pool: RankedQueue | undefined, starts: JobStarts): Promise<number>
   /** False if the topic of the pool was deleted. */
   exists(pool: RankedQueue): boolean
 }
@@ -150,13 +146,11 @@ export class LeaderPolicies {
 
   /** Whether `accept` has anything to do for these calls. */
   concerns(calls: readonly PendingCall[]): boolean {
-    const needsFilter = this.#filter === undefined && this.#shared.isEnabled()
-    return calls.some(({ request }) => request.wanted.max > 0 && (needsFilter || request.policy !== undefined))
+    return calls.some(({ request }) => request.wanted.max > 0 && (this.#filter === undefined || request.policy !== undefined))
   }
 
   /** Looks up the queue's filter if necessary, and fails the calls that request jobs with a different one. Returns the other calls. */
   async accept(calls: readonly PendingCall[]): Promise<PendingCall[]> {
-    await this.#shared.enable()
     const conflicts = ({ request }: PendingCall): boolean => this.hasOtherFilter(request)
     const proposed = calls.find(conflicts)?.request.policy?.filter
     if (proposed !== undefined || this.#filter === undefined) {

@@ -9,8 +9,6 @@ import type { ScannedOptions } from '../state/option-decisions.ts'
 
 /** The additional fields stay on the leader. */
 export interface RecordOptions extends ScannedOptions {
-  /** Whether the record is the redriven copy of a job with an id. */
-  readonly isCopy?: boolean
   readonly claim?: Buffer | undefined
   /** One dependency for each queue that has any. */
   readonly dependencyQueues?: readonly JobRef[] | undefined
@@ -31,7 +29,6 @@ export function optionsOf(
       dropsOverdue: expiresMs > 0 && partition.config.overdueJobs === 'drop',
       hasDependencies: after.length > 0,
       duplicateOf: undefined,
-      isCopy: parsed.originalToken !== undefined,
       claim: dedupe && claimOf(dedupe, offset, timestampMs, token),
       dependencyQueues: after.length > 0 ? queuesOf(after) : undefined,
     }

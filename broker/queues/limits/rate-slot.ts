@@ -2,8 +2,8 @@
  * A partition leader's share of the rate limit of a queue: the time slot that it has reserved. Jobs are leased only within the slot. A slot
  * that passes unused is lost, so an idle period or a failover never builds up a burst.
  */
+import type { JobStarts } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { Clock } from '../../../runtime/runtime.ts'
-import type { TurnRequest } from './rate-turns.ts'
 
 /** At high rates, one slot covers the starts of this much time. No slot is shorter, so that a round fits into it. */
 const SLOT_MS = 100
@@ -50,7 +50,7 @@ export class RateSlot {
   }
 
   /** Reserves a slot for at most `wantedCount` starts. `call` resolves with `SharedResponse.waitMs`. */
-  async reserve(wantedCount: number, call: (starts: TurnRequest) => Promise<number>): Promise<void> {
+  async reserve(wantedCount: number, call: (starts: JobStarts) => Promise<number>): Promise<void> {
     const intervalMs = this.#intervalMs
     const count = Math.max(1, Math.min(wantedCount, Math.floor(SLOT_MS / intervalMs)))
     const waitMs = await call({ count, intervalMs, usedCount: this.#usedCount })

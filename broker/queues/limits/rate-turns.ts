@@ -4,6 +4,7 @@
  *
  * The order is in the coordinator's memory. Losing it affects only fairness. Pure.
  */
+import type { JobStarts } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { QueueRanks, sharingKey } from './queue-ranks.ts'
 
@@ -35,17 +36,6 @@ interface Waiter {
   dropAtMs: number | undefined
 }
 
-export interface TurnRequest {
-  /** The partition's queue, if it shares its limits. */
-  readonly member?: RankedQueue | undefined
-  /** Undefined if the leader runs an earlier version, which cannot wait for a turn. */
-  readonly partition?: number | undefined
-  readonly count: number
-  readonly intervalMs: number
-  /** The partition's starts since its last request. Weights count these, because a slot can pass unused. */
-  readonly usedCount?: number | undefined
-}
-
 /** Chooses among the queues that share the limit, and then among the partitions of that queue. */
 export class RateTurns {
   readonly #ranks = new QueueRanks()
@@ -54,7 +44,7 @@ export class RateTurns {
   readonly #demands = new Map<string, { member: RankedQueue; readonly turns: PartitionTurns; readonly untilMs: Map<number, number> }>()
 
   /** Returns 0 if the partition may reserve the next slot, which begins in `freeInMs`. Otherwise returns the time until it should return. */
-  request(request: TurnRequest, freeInMs: number, nowMs: number): number {
+  request(request: JobStarts, freeInMs: number, nowMs: number): number {
     const { member, partition = 0, intervalMs, usedCount = 0 } = request
     if (member === undefined) return this.#own.request(request, freeInMs, nowMs, false)
     this.#expire(nowMs)
@@ -75,7 +65,7 @@ export class RateTurns {
   }
 
   /** Ends the demand of a partition that has no more jobs. */
-  withdraw({ member, partition = 0 }: TurnRequest): void {
+  withdraw({ member, partition = 0 }: JobStarts): void {
     this.#demands.get(sharingKey(member))?.untilMs.delete(partition)
   }
 
@@ -90,22 +80,16 @@ export class RateTurns {
 class PartitionTurns {
   /** By partition, in order of arrival. */
   readonly #waiters = new Map<number, Waiter>()
-  /** The end of the last slot of a leader with an earlier version. Until then no partition waits, because such leaders would starve it. */
-  #unorderedUntilMs = 0
 
   /** See `RateTurns.request`. `isOutranked` is true if it is the turn of another queue. */
-  request({ partition, count, intervalMs }: TurnRequest, freeInMs: number, nowMs: number, isOutranked: boolean): number {
-    if (partition === undefined) {
-      this.#unorderedUntilMs = nowMs + freeInMs + count * intervalMs
-      return 0
-    }
+  request({ partition = 0, count, intervalMs }: JobStarts, freeInMs: number, nowMs: number, isOutranked: boolean): number {
     this.#dropAbsent(partition, freeInMs, nowMs)
     let aheadMs = 0
     for (const [other, waiter] of this.#waiters) {
       if (other === partition) break
       aheadMs += waiter.count * intervalMs
     }
-    if ((!isOutranked && freeInMs <= HORIZON_MS && aheadMs < OVERTAKE_MS) || nowMs < this.#unorderedUntilMs) {
+    if (!isOutranked && freeInMs <= HORIZON_MS && aheadMs < OVERTAKE_MS) {
       this.#waiters.delete(partition)
       return 0
     }

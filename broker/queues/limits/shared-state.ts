@@ -4,10 +4,11 @@
  * The partitions of a queue have different coordinators. The shared state is therefore stored like the progress of one more partition,
  * `SHARED_PARTITION`, and the partition leaders call the coordinator of that.
  */
+import type { JobStarts } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import { progressAt } from '../state/progress.ts'
 import type { QueueRecord, QueueState, SharedState } from '../state/queue-state.ts'
 import type { PermitRequest, PermitResponse } from './concurrency/permit-pool.ts'
-import type { RateTurns, TurnRequest } from './rate-turns.ts'
+import type { RateTurns } from './rate-turns.ts'
 
 export const SHARED_PARTITION = -1
 
@@ -24,7 +25,7 @@ export interface SharedRequest {
   /** Replaces the filter. An empty list removes it. */
   readonly filter?: readonly string[] | undefined
   /** Reserves the next time slot for `count` job starts, `intervalMs` apart, if it is the partition's turn. */
-  readonly starts?: TurnRequest | undefined
+  readonly starts?: JobStarts | undefined
   /** Pauses the queue for at least this long. 0 ends the pause. */
   readonly pauseMs?: number | undefined
   /** Acquires or returns permits. It cannot be combined with other fields. */

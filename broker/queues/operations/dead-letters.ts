@@ -1,5 +1,4 @@
 /** Lists, redrives and drops dead letters, one page per request. Each page runs on the coordinator of its dead-letter partition. */
-import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { MetadataImage, TopicMetadata } from '../../../controller/metadata/image.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { type Cursor, decodeCursor, encodeCursor } from '../../../protocol/jobs/dead-letter-cursor.ts'
@@ -41,7 +40,6 @@ export async function deadLetterPage(context: RequestContext, broker: DeadLetter
   const start = given.pageToken === '' ? undefined : decodeCursor(given.pageToken)
   const deadTopics = await findDeadTopics(broker, given, start)
   const permissions = [...onQueue, ...authorizeDeadTopics(context.access, given, deadTopics)]
-  checkAllNodesSupport(broker.view.image, 'dead-letter-pages')
   const deadTopic = start === undefined ? deadTopics[0] : deadTopics.find(({ topicId }) => topicId === start.topicId)
   if (start !== undefined && deadTopic?.partitions[start.partition] === undefined)
     throw invalidRequest(`page_token is not for the dead letters of ${topic} and group ${group}, or their topic was deleted`)

@@ -17,7 +17,7 @@ import type { PeekFilter, TrackedJob } from '../coordinator/coordinator.ts'
 import type { ListQueuesDeps } from '../list-queues.ts'
 import { listQueues, queueIdsOf } from '../list-queues.ts'
 import { type FilteredScan, scanFiltered } from '../leader/filtered-scan.ts'
-import { callShared, hasPolicies } from '../coordinator/shared-calls.ts'
+import { callShared } from '../coordinator/shared-calls.ts'
 import type { QueueSummary } from '../coordinator/queue-summary.ts'
 import type { Queues } from '../queues.ts'
 import { RecordReader } from '../leader/record-reader.ts'
@@ -185,15 +185,15 @@ export async function peekJobs(
   const from = Math.max(nextOffset ?? 0, fromOffset ?? 0, partition.records.logStartOffset)
   const unscanned: ReadAhead = async (count, mayWait) => {
     if (!includesUnread) return []
-    const conditions = hasPolicies(broker) ? (await callShared(broker, { ...queueId, topic }, {})).filter : []
+    const conditions = (await callShared(broker, { ...queueId, topic }, {})).filter
     const filter = new DecodingFilter(broker, conditions, { access: NODE_ACCESS })
     const scan = { group, filter, from, count, timers: broker.runtime.timers }
     return readUnscanned(reader, scan, mayWait, jobs.length === 0)
   }
   const all = await readJobs(reader, stored, unscanned, max).finally(() => reader.close())
-  // An empty page would end the list, although only the records of these jobs are deleted. An earlier coordinator ignores `fromOffset`.
+  // An empty page would end the list, although only the records of these jobs are deleted.
   const nextFrom = Math.max(...jobs.map(({ offset }) => offset)) + 1
-  if (all.length === 0 && jobs.length === max && nextFrom > (fromOffset ?? 0))
+  if (all.length === 0 && jobs.length === max)
     return (await peekJobs(context, broker, { ...request, fromOffset: nextFrom, maxJobs: PEEKED_MAX })).slice(0, max)
   const peeked: PeekedJob[] = []
   let bytes = 0

@@ -2,7 +2,6 @@
  * Creates the queue of new jobs and checks their dependencies, and lists those for which a job is waiting. Neither reveals anything about a
  * queue that the caller may not read.
  */
-import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import { DELAY_MAX_MS } from '../../../protocol/records/delays.ts'
 import { DEPENDENCIES_MAX, validJobHeaders } from '../../../protocol/jobs/job-headers.ts'
@@ -39,7 +38,7 @@ export async function prepareJobs(
   { topic, group, dependencies, unwritten, delayMs }: PrepareJobsRequest,
 ): Promise<PreparedJobs & { readonly partitionCount: number }> {
   const { router, queues } = broker
-  const { access, signal } = context
+  const { access } = context
   broker.checkServing()
   access.check('write', 'topic', topic)
   const all = [...dependencies, ...unwritten]
@@ -47,7 +46,6 @@ export async function prepareJobs(
   for (const id of all) parseJobId(id)
   await broker.catchUp.ensureTopics([topic])
   const { source, queueId } = await placeOf(broker, { topic, group, partition: 0 })
-  await enableFeature(broker, 'job-options', signal)
   await queues.added.ensure(context, { source, queueId })
   const errors = new Map<string, TidemarkError>()
   for (const ids of Map.groupBy(all, queueOfId).values()) {

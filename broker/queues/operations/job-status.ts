@@ -1,6 +1,4 @@
 /** The status, result and cancellation of individual jobs. Any node handles a request, and forwards it to the queue's coordinator. */
-import { enableFeature } from '../../../controller/requests/enable-feature.ts'
-import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { parseJobId } from '../../../protocol/jobs/job-ids.ts'
 import { DESCRIBED_JOBS_MAX } from '../../../protocol/jobs/job-results.ts'
@@ -27,10 +25,7 @@ import { withDependencies } from './job-dependencies.ts'
 import { workPermissions } from './queues.ts'
 import { checkQueueGroup, type UnknownGroupDeps } from './unknown-group.ts'
 
-export type JobStatusDeps = Pick<
-  PartitionServices,
-  'catchUp' | 'checkServing' | 'config' | 'controller' | 'quotas' | 'runtime' | 'view'
-> & {
+export type JobStatusDeps = Pick<PartitionServices, 'catchUp' | 'checkServing' | 'config' | 'quotas' | 'runtime' | 'view'> & {
   readonly queues: Queues
   readonly router: Router<RemoteJobStatus>
 } & UnknownGroupDeps &
@@ -58,8 +53,7 @@ export async function describeJobs(
   const ids = request.byId?.ids ?? []
   const count = request.offsets.length + ids.length
   checkCount('offsets', count, request.listsDependencies === true ? 1 : DESCRIBED_JOBS_MAX)
-  checkAllNodesSupport(broker.view.image, 'job-results')
-  checkIds(broker, request, ids)
+  checkIds(request, ids)
   if (count === 0) return []
   await broker.catchUp.ensureTopics([request.topic])
   const query = await placeOf(broker, request)
@@ -108,11 +102,10 @@ export async function cancelJob(
   const { router } = broker
   broker.checkServing()
   authorize(context.access, workPermissions(request))
-  checkIds(broker, request, request.id === undefined ? [] : [request.id])
+  checkIds(request, request.id === undefined ? [] : [request.id])
   await broker.catchUp.ensureTopics([request.topic])
   await placeOf(broker, request)
   context.access.checkCompanion('results', request)
-  await enableFeature(broker, freeDedupe ? 'job-retries' : request.id === undefined ? 'job-results' : 'job-options', context.signal)
   const duplicates = context.isForwarded
     ? []
     : await router.retry(context, router.failoverMs, () => findDuplicates(broker, request, freeDedupe))
@@ -158,8 +151,7 @@ function visibleTo(access: Access, job: JobStatus): JobStatus {
   return job.cause === undefined || mayReadQueue(access, parseJobId(job.cause.id)) ? job : { ...job, cause: undefined }
 }
 
-export function checkIds({ view }: JobStatusDeps, { topic, group, partition }: QueuePartition, ids: readonly string[]): void {
-  if (ids.length > 0) checkAllNodesSupport(view.image, 'job-options')
+export function checkIds({ topic, group, partition }: QueuePartition, ids: readonly string[]): void {
   for (const id of ids) {
     const job = parseJobId(id)
     if (job.topic !== topic || job.group !== group || job.partition !== partition)

@@ -1,11 +1,9 @@
 /**
  * The Work operation on a partition leader: validates and authorizes a worker's request, applies its quota, and submits it to the queue.
  */
-import { enableFeature } from '../../../controller/requests/enable-feature.ts'
-import { allNodesSupport, levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { Filter } from '../../../protocol/records/filter.ts'
-import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
+import { isInternalTopic, TRANSACTION_STATE_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { boundedStack, checkProgressSize, checkResultSize, REQUEST_RESULT_BYTES_MAX } from '../../../protocol/jobs/job-results.ts'
 import { isJson } from '../../../protocol/json/json-check.ts'
 import { validateGroupId } from '../../../protocol/naming/names.ts'
@@ -29,17 +27,17 @@ import type { Caller } from '../../records/router.ts'
 import { UNLIMITED_ATTEMPTS } from '../state/attempts.ts'
 import { changesQueue, type JobRequest, type JobResponse } from '../leader/job-request.ts'
 import type { PartitionQueue } from '../leader/partition-queue.ts'
-import { acknowledgesInTransaction } from '../state/pending-acks.ts'
 import { requestedPauseMs } from '../limits/pause.ts'
 import { pausedQueues, poolOf } from '../limits/shared-limits.ts'
 import type { Queues } from '../queues.ts'
+import { acknowledgesInTransaction } from '../state/pending-acks.ts'
 import { resultBytesOf, type Settlement, type SettlementOutcome } from '../state/round.ts'
 import { checkNotFenced } from '../exchange-workers.ts'
 import { checkMayLease } from '../webhook-queues.ts'
 
 export type QueueOperationDeps = Pick<
   PartitionServices,
-  'checkServing' | 'config' | 'controller' | 'partitions' | 'purgatory' | 'quotas' | 'runtime' | 'view'
+  'checkServing' | 'config' | 'partitions' | 'purgatory' | 'quotas' | 'runtime' | 'view'
 > & {
   readonly queues: Queues
 }
@@ -149,9 +147,9 @@ export function work(
       done(TidemarkError.from(error))
     }
   }
-  const prepared = prepare(broker, request)
-  if (prepared === undefined) begin()
-  else prepared.then(resume, (error: unknown) => done(TidemarkError.from(error)))
+  const pauseChange = changePause(broker, request)
+  if (pauseChange === undefined) begin()
+  else pauseChange.then(resume, (error: unknown) => done(TidemarkError.from(error)))
   return {
     cancel: () => {
       isCancelled = true
@@ -166,21 +164,14 @@ function ledPartition({ partitions }: QueueOperationDeps, request: PartitionWork
   return partition
 }
 
-/** Raises the feature level, and starts or ends a pause. Returns undefined if the request needs none of that. */
-function prepare(broker: QueueOperationDeps, request: PartitionWorkRequest): Promise<void> | undefined {
-  const { featureLevel } = broker.view.image
+/** Starts or ends a pause. Returns undefined if the request does neither. */
+function changePause(broker: QueueOperationDeps, request: PartitionWorkRequest): Promise<void> | undefined {
   const pauseMs = requestedPauseMs(request.settlements)
-  const isSharing = request.policy?.sharedBy !== undefined
-  if (pauseMs > 0)
-    return enableFeature(broker, isSharing ? 'shared-limits' : 'worker-limits').then(() => {
-      ledPartition(broker, request)
-      return broker.queues.pause(pausedQueues(broker.view.image, request), pauseMs)
-    })
-  if (isSharing && featureLevel < levelOf('shared-limits')) return enableFeature(broker, 'shared-limits')
-  if (featureLevel >= levelOf('worker-limits'))
-    return request.retryNow ? broker.queues.endPause(request.group, ledPartition(broker, request)) : undefined
-  if ((request.policy?.concurrency ?? 0) > 0) return enableFeature(broker, 'worker-limits')
-  return featureLevel < levelOf('job-results') && usesResults(request) ? enableFeature(broker, 'job-results') : undefined
+  if (pauseMs === 0 && !request.retryNow) return undefined
+  const partition = ledPartition(broker, request)
+  return pauseMs > 0
+    ? broker.queues.pause(pausedQueues(broker.view.image, request), pauseMs)
+    : broker.queues.endPause(request.group, partition)
 }
 
 function checkWorker({ access }: Caller, { view }: QueueOperationDeps, request: PartitionWorkRequest): void {
@@ -231,9 +222,8 @@ function toJobRequest({ config, runtime, view }: QueueOperationDeps, request: Pa
   checkLength('worker', worker, WORKER_ID_LENGTH_MAX)
   if (settlements.length > JOBS_MAX)
     throw invalidRequest(`${settlements.length} settlements in one request, at most ${JOBS_MAX} are allowed`)
-  // An older node would ignore the pending acknowledgements if it became the coordinator. The error is retriable, because this node's
-  // metadata may lag.
-  if (acknowledgesInTransaction(request) && view.image.featureLevel < levelOf('transactions'))
+  // No coordinator could end the transaction. The error is retriable, because this node's metadata may lag.
+  if (acknowledgesInTransaction(request) && !view.image.topics.has(TRANSACTION_STATE_TOPIC))
     throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', 'no transactional producer has been initialized in this cluster', {
       outcome: 'failed',
     })
@@ -266,8 +256,7 @@ function toJobRequest({ config, runtime, view }: QueueOperationDeps, request: Pa
     pool: poolOf(view.image, request),
     fromEnd,
     retryNow,
-    // An older coordinator would ignore the retirement, but create the queue.
-    retirement: retirement && allNodesSupport(view.image, 'degraded-nodes') ? retirement : undefined,
+    retirement,
     isLeaving: request.isLeaving ?? false,
     reportsResults: request.reportsResults,
   }

@@ -1,6 +1,4 @@
 /** Retries a failed job, or ends the delay of one. Any node handles a request, and calls the coordinators. */
-import { enableFeature } from '../../../controller/requests/enable-feature.ts'
-import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { parseJobId } from '../../../protocol/jobs/job-ids.ts'
 import { missingResultError, nameOfJob } from '../../../protocol/jobs/job-states.ts'
@@ -58,13 +56,11 @@ async function rerun(
   const attempt = async (): Promise<Rerun> => {
     broker.checkServing()
     authorize(context.access, workPermissions(request))
-    checkIds(broker, request, request.id === undefined ? [] : [request.id])
-    checkAllNodesSupport(broker.view.image, 'job-retries')
+    checkIds(request, request.id === undefined ? [] : [request.id])
     await broker.catchUp.ensureTopics([request.topic])
     const job = await describeOne(broker, request)
     if (!isDue(job)) return { job, applied }
     const { partition, offset } = job.duplicateOf ?? { ...request, offset: job.offset }
-    await enableFeature(broker, 'job-retries', context.signal)
     applied = true
     await change(await placeOf(broker, { ...request, partition }), { ...job, offset })
     return { job: await describeOne(broker, request), applied }

@@ -1,7 +1,5 @@
 /** Resets and deletes queues. Any node handles the request, and calls the partition leaders and the coordinators. */
 
-import { enableFeature } from '../../../controller/requests/enable-feature.ts'
-import { checkAllNodesSupport, levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { Filter } from '../../../protocol/records/filter.ts'
 import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
@@ -9,7 +7,6 @@ import { validateGroupId } from '../../../protocol/naming/names.ts'
 import { skipGap } from '../../../protocol/records/offset-gaps.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import type { NodeServices } from '../../membership/services.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import { lookUpPositions } from '../../records/log-positions.ts'
 import type { OffsetTarget } from '../../records/operations/logs.ts'
@@ -17,13 +14,13 @@ import { THIS_NODE } from '../../records/router.ts'
 import type { ListQueuesDeps } from '../list-queues.ts'
 import { listQueues } from '../list-queues.ts'
 import { OPTIONS_PARTITION } from '../state/option-state.ts'
-import { callShared, hasPolicies } from '../coordinator/shared-calls.ts'
+import { callShared } from '../coordinator/shared-calls.ts'
 import { SHARED_PARTITION } from '../limits/shared-state.ts'
 import type { QueueId } from '../state/queue-state.ts'
 import type { QueueSummary } from '../coordinator/queue-summary.ts'
 import type { Queues } from '../queues.ts'
 
-export type ResetQueuesDeps = { readonly queues: Queues } & Pick<NodeServices, 'controller' | 'view'> & ListQueuesDeps & LogPositionsDeps
+export type ResetQueuesDeps = { readonly queues: Queues } & ListQueuesDeps & LogPositionsDeps
 
 /** How long to wait for another node. */
 const TIMEOUT_MS = 5000
@@ -118,7 +115,6 @@ export async function setQueueFilter(context: RequestContext, broker: ResetQueue
   // A backlog counts the records that matched the old filter, so the new one would not find them all again.
   if (found.queues.some(({ hasBacklogs }) => hasBacklogs === true))
     throw inUse(found, 'has a key backlog; let its workers finish those jobs, or purge or reset the queue')
-  await enableFeature(broker, 'queue-policies')
   await callShared(broker, found, { filter: conditions })
   await refreshAll(broker, found)
 }
@@ -143,7 +139,6 @@ export async function deleteQueue(context: RequestContext, broker: ResetQueuesDe
 
 export async function checkDeletable(broker: ResetQueuesDeps, found: FoundQueue): Promise<void> {
   const { group, topic } = found
-  checkAllNodesSupport(broker.view.image, 'queue-reset')
   // Refuse to delete a webhook's queue. The webhook would create it again, and deliver the whole topic once more.
   if (broker.view.image.pushes.get(group)?.topic === topic)
     throw new TidemarkError('INVALID_REQUEST', `the queue belongs to the webhook ${group}; delete the webhook first`, { outcome: 'failed' })
@@ -169,8 +164,8 @@ async function checkUnused(broker: ResetQueuesDeps, found: FoundQueue): Promise<
 /** Deletes the queue in every partition. Call `checkDeletable` first. */
 export async function removeQueue(context: RequestContext, broker: ResetQueuesDeps, found: FoundQueue): Promise<void> {
   // Delete the shared state first. Without partitions, the queue would not be found when a failed request is repeated.
-  if (hasPolicies(broker)) await change(context, broker, found, SHARED_PARTITION, undefined)
-  if (broker.view.image.featureLevel >= levelOf('job-options')) await change(context, broker, found, OPTIONS_PARTITION, undefined)
+  await change(context, broker, found, SHARED_PARTITION, undefined)
+  await change(context, broker, found, OPTIONS_PARTITION, undefined)
   await broker.queues.holds.release(found)
   if (found.queues.some(({ filter = [] }) => filter.length > 0)) await refreshAll(broker, found)
   await changeEach(found.queues, ({ partition }) => change(context, broker, found, partition, undefined))
@@ -198,7 +193,6 @@ export async function findQueue(
   await broker.catchUp.requireSync()
   const topicId = broker.view.image.topics.get(topic)?.topicId
   if (topicId === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`, { outcome: 'failed' })
-  checkAllNodesSupport(broker.view.image, 'queue-reset')
   return { group, topic, topicId, permissions, queues: await listQueues(broker, { group, topicId }, broker.router.failoverMs) }
 }
 

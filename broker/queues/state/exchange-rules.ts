@@ -1,7 +1,7 @@
 /**
  * The rules that apply to the jobs of AMQP and STOMP clients, as opposed to the native workers of the same group. Pure.
  *
- * The reason of a retry selects a rule, so a coordinator of an earlier version applies an ordinary retry.
+ * The reason of a retry selects a rule.
  */
 import { isDeadLetterHolder, isExchangeWorker } from '../exchange-workers.ts'
 import type { Draft } from './draft.ts'

@@ -42,8 +42,6 @@ export interface ScannedRange {
 export interface IntakeLimits {
   /** The maximum number of unfinished jobs that a queue tracks individually. */
   readonly unfinishedMax: number
-  /** Whether key backlogs may be created. False while any node of the cluster runs a version without them. */
-  readonly allowsBacklogs: boolean
   /** Whether the topic is compacted. If not, offsets without a record belong to transaction markers or aborted records, and are not counted. */
   readonly isCompacted: boolean
   /** The offsets that restores have skipped. They are never counted. */
@@ -98,7 +96,7 @@ function skipFiltered(draft: Draft, runs: readonly number[], start: number, end:
 /**
  * Adds one scanned record to the queue, as a tracked job or to its key's backlog. Returns false if the limit of tracked jobs is reached.
  */
-function admitOne(draft: Draft, job: ScannedJob, { unfinishedMax, allowsBacklogs }: IntakeLimits): boolean {
+function admitOne(draft: Draft, job: ScannedJob, { unfinishedMax }: IntakeLimits): boolean {
   const { offset, key } = job
   const present = draft.job(offset)
   const isReplacement = replaces(draft, job)
@@ -108,8 +106,7 @@ function admitOne(draft: Draft, job: ScannedJob, { unfinishedMax, allowsBacklogs
     const marker = backlog && FINISHED_JOB
     if (present !== marker) draft.set(offset, marker)
   } else if (backlog !== undefined) draft.backlogs.set(key, { ...backlog, count: backlog.count + 1 })
-  else if (allowsBacklogs && !isReplacement && needsBacklog(draft, key, unfinishedMax))
-    draft.backlogs.set(key, { key, offset, count: 1, isTrimmed: false })
+  else if (!isReplacement && needsBacklog(draft, key, unfinishedMax)) draft.backlogs.set(key, { key, offset, count: 1, isTrimmed: false })
   else if (draft.trackedCount < unfinishedMax || isReplacement) {
     // A job at `nextOffset` or beyond counts as lost, and would not supersede others.
     if (job.digest !== undefined) draft.advanceTo(offset + 1)

@@ -1,6 +1,6 @@
 /**
  * The recent errors of unfinished jobs. They are stored in the job's block, so they need no write of their own, and a block stores each
- * distinct reason once. They only inform operators: a coordinator of an earlier version drops them when it rewrites a block. Pure.
+ * distinct reason once. They only inform operators. Pure.
  */
 import type { QueueBlockErrors } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import type { JobError } from '../../../protocol/jobs/job-states.ts'

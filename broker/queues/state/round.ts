@@ -1,11 +1,13 @@
 /** The messages of a round: the worker requests that a partition leader sends to the coordinator together, and the coordinator's response. */
 import type { OffsetGaps } from '../../../protocol/gen/tidemark/v1/log.ts'
-import type { AdvanceLeaseCall } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
+import type { AdvanceLeaseCall, DecidedLease } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import type { Retirement } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import type { Ordering } from '../../../protocol/jobs/queue-policy.ts'
 import type { ProducerEpoch } from '../../transactions/markers.ts'
 import type { ScannedRange } from './intake.ts'
+
+export type { DecidedLease }
 
 export type SettlementOutcome =
   /** With a `result`, even a null one, the job's outcome is stored. */
@@ -83,10 +85,7 @@ export interface RoundPolicy {
 
 /** Concurrent worker requests, which are decided together and share one commit. */
 export interface RoundRequest {
-  /**
-   * The partition leader that sends this request. Undefined if the sender runs an earlier version, or if it only settles jobs and may no
-   * longer be the leader.
-   */
+  /** The partition leader that sends this request. Undefined if the sender only settles jobs, and may no longer be the leader. */
   readonly leader?: LeaderInfo | undefined
   readonly calls: readonly WorkerCall[]
   readonly scanned: ScannedRange
@@ -98,7 +97,7 @@ export interface RoundRequest {
   readonly hasMixedOrdering?: boolean
   /** The scan was cut short, because the queue has too many deduplication ids. */
   readonly isDedupeFull?: boolean | undefined
-  /** Undefined if no worker requests jobs, or if the sender runs an earlier version. */
+  /** Undefined if no worker requests jobs. */
   readonly policy?: RoundPolicy | undefined
   /** Maximum number of leased jobs across all partitions. Undefined: no limit. */
   readonly concurrency?: number | undefined
@@ -107,25 +106,12 @@ export interface RoundRequest {
   /** True if a worker asked to start at the latest offset. The value is stored if this request creates the queue. */
   readonly fromEnd?: boolean | undefined
   readonly logStartOffset: number
-  /** The last stable offset of the partition. Undefined if the sender runs an earlier version. */
+  /** The last stable offset of the partition. Undefined if the sender only settles jobs. */
   readonly endOffset?: number | undefined
-  /** See `advance-lease.ts`. Undefined if the sender runs an earlier version. */
+  /** See `advance-lease.ts`. */
   readonly advance?: AdvanceLeaseCall | undefined
   /** Idempotency key: a retry with the same id gets the same response. Omitted if the sender never retries. */
   readonly round?: number | undefined
-}
-
-export interface DecidedLease {
-  readonly offset: number
-  readonly attempt: number
-  readonly leaseMs: number
-  readonly isSuspect: boolean
-  /** True if this is the job's last attempt, so that a retry would dead-letter it. Undefined if the coordinator runs an earlier version. */
-  readonly isLast?: boolean | undefined
-  /** See `uncountedAttemptsOf` in `attempts.ts`. Undefined if there are none. */
-  readonly uncountedAttempts?: number | undefined
-  /** The time left until the job is overdue. Undefined if it has no expiry time or has started before. */
-  readonly startWithinMs?: number | undefined
 }
 
 /** The coordinator's response for one worker. */

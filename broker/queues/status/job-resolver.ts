@@ -2,7 +2,6 @@
  * Describes and cancels jobs by id or by offset, on the coordinator of their queue. It translates ids to offsets, checks that the job at an
  * offset has the id's token, and follows a duplicate to the first job. `JobRequests` does the rest.
  */
-import { levelOf } from '../../../controller/metadata/feature-levels.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
 import { tokenOf } from '../../../protocol/jobs/job-headers.ts'
@@ -150,8 +149,7 @@ export class JobResolver {
 
   /** Reads the token of a job that the queue does not track. Its outcome must have the token, or an id without an offset cannot find it. */
   async #untrackedToken(place: QueuePlace, offset: number): Promise<string | undefined> {
-    const { view, queues } = this.#broker
-    if (view.image.featureLevel < levelOf('job-options')) return undefined
+    const { queues } = this.#broker
     const isUntracked = await queues.coordinator.inspect(place.queueId, ({ state }) => offset >= unreadOffset(state) && !state.job(offset))
     if (!isUntracked) return undefined
     for await (const [record] of recordsAt(this.#broker, place, [offset])) if (record) return tokenOf(record.headers, place.source.name)

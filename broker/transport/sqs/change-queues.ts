@@ -1,5 +1,4 @@
 /** The actions that create, change, purge and delete queues. */
-import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
@@ -25,7 +24,6 @@ export const createQueue: Action = {
     checkName(name, isFifo)
     const initial = initialSettings(isFifo, broker.time.now())
     const configs = { ...initial, ...(await requestedSettings(call, parseTopicConfig(initial))), ...(tags.size > 0 && tagSettings(tags)) }
-    checkAllNodesSupport(broker.view.image, 'sqs')
     const checkExisting = (topic: TopicMetadata | undefined): void => checkSameQueue(call, name, topic, parseTopicConfig(configs))
     await createManagedQueue(call.context, broker, { ...managedQueue(name), configs, checkExisting }).catch((error: unknown) => {
       throw TidemarkError.is(error) && error.code === 'INVALID_TOPIC_NAME' ? new SqsError('QueueNameExists', error.message) : error

@@ -1,5 +1,4 @@
 /** The actions that start, cancel and list message move tasks. */
-import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { MoveTask, type UpdateMoveTasksRequest } from '../../../protocol/gen/tidemark/v1/redrive.ts'
 import { emptyMessage } from '../../../protocol/grpc/empty-message.ts'
@@ -96,7 +95,6 @@ async function destinationOf(call: Call, { name, topicId, config }: TopicMetadat
 }
 
 async function update({ broker, context }: Call, queue: TopicMetadata, change: Partial<UpdateMoveTasksRequest>): Promise<MoveTask[]> {
-  checkAllNodesSupport(broker.view.image, 'move-tasks')
   const tasks = broker.moveTasks
   const send = audited((_context, _broker, request: UpdateMoveTasksRequest) => tasks.update(request), MOVE_TASK_CHANGE)
   return (await send(context, broker, { topic: queue.name, topicId: queue.topicId, start: undefined, cancelId: '', ...change })).tasks

@@ -37,10 +37,10 @@ function run(played: Played, roundCount: number, isBlocked: (offset: number) => 
 }
 
 /** Runs a queue with 500 jobs of one key that never finish, followed by 5 jobs of other keys. It tracks at most 20 unfinished jobs. */
-function hotKey(allowsBacklogs = true): { played: Played; done: number[] } {
+function hotKey(): { played: Played; done: number[] } {
   const played = new Played(505, (offset) => (offset < 500 ? 1 : offset))
   played.scanCount = 100
-  Object.assign(played.limits, { unfinishedMax: 20, allowsBacklogs })
+  Object.assign(played.limits, { unfinishedMax: 20 })
   return { played, done: run(played, 10, (offset) => offset < 500) }
 }
 
@@ -53,10 +53,6 @@ describe('a blocked key with more jobs than the queue tracks', () => {
     played.nowMs += 2e9
     expect(run(played, 520)).toEqual(Array.from({ length: 500 }, (_, offset) => offset))
     expect(played.state.progress).toMatchObject({ startOffset: 505, backlogs: [], totals: { completed: 505, compacted: 0 } })
-  })
-
-  it('blocks the other keys while a node does not support backlogs', () => {
-    expect(hotKey(false).done).toEqual([])
   })
 
   it('is stored so that a version without backlogs scans its jobs again', () => {

@@ -51,8 +51,6 @@ function queueWith(time: VirtualTime, { checkLeadership = () => {}, batches = []
     consumerCountOf: () => 0,
     shared: {
       name: { group: 'crew', topic: 'jobs' },
-      isEnabled: () => false,
-      enable: () => Promise.resolve(),
       isNew: () => Promise.resolve(false),
       call: () => Promise.resolve({ filter: [], waitMs: 0 }),
       reserve: async () => 0,
@@ -61,9 +59,6 @@ function queueWith(time: VirtualTime, { checkLeadership = () => {}, batches = []
     options: {
       name: { group: 'crew', topic: 'jobs' },
       time: { now: () => 0 },
-      isEnabled: () => false,
-      enable: () => Promise.resolve(),
-      allowsCopyTokens: () => true,
       claim: () => Promise.resolve({ count: 0, duplicates: [] }),
       finishedAmong: () => Promise.resolve([]),
     },

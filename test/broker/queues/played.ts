@@ -23,7 +23,7 @@ export class Played {
   matches: (offset: number) => boolean = () => true
   redriveDistances: readonly number[] = []
   digestOf: (offset: number) => string | undefined = () => undefined
-  readonly limits = { leasesMax: 1000, unfinishedMax: 100_000, allowsBacklogs: true, isCompacted: true, partitionCount: 1 }
+  readonly limits = { leasesMax: 1000, unfinishedMax: 100_000, isCompacted: true, partitionCount: 1 }
   readonly wanted = { leaseMs: 30, attemptsMax: 3, reportsStart: false }
   /** The content of the queue state topic after compaction: the latest record of each key. */
   readonly log = new Map<string, QueueRecord>()

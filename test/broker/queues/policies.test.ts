@@ -271,14 +271,14 @@ describe('the shared state', () => {
 
   it('reserves consecutive time slots, and saves none up', () => {
     const played = new Played(0)
-    const reserve = (intervalMs: number): number => call(played, { starts: { count: 1, intervalMs } }).waitMs
-    expect([reserve(1000), reserve(1000), reserve(1000), reserve(10)]).toEqual([0, 1000, 2000, 30])
+    const reserve = (intervalMs: number): number => call(played, { starts: { count: 1, intervalMs, partition: 0 } }).waitMs
+    expect([reserve(100), reserve(100), reserve(100), reserve(10)]).toEqual([0, 100, 200, 30])
     played.nowMs += 60_000
     expect([reserve(10), reserve(10)]).toEqual([0, 10])
   })
 
   /** A function that requests a slot for a partition, and returns `waitMs`. */
-  function requester(played: Played): (partition: number | undefined, intervalMs?: number) => number {
+  function requester(played: Played): (partition: number, intervalMs?: number) => number {
     const turns = new RateTurns()
     return (partition, intervalMs = 10_000) => call(played, { starts: { count: 1, intervalMs, partition } }, turns).waitMs
   }
@@ -312,11 +312,6 @@ describe('the shared state', () => {
     expect(request(0, intervalMs)).toBe(400 - expectedMs)
     played.nowMs += expectedMs - 400
     expect(request(0, intervalMs)).toBe(400)
-  })
-
-  it('makes no partition wait for its turn while leaders of an earlier version reserve slots', () => {
-    const request = requester(new Played(0))
-    expect([request(undefined), request(undefined), request(0), request(undefined)]).toEqual([0, 10_000, 20_000, 30_000])
   })
 })
 

@@ -71,7 +71,7 @@ export interface AdvancePointRequest {
   requested: boolean;
   /** For `resume`: the partitions whose previous leader has not written their manifests. */
   partitions: PointPartition[];
-  /** For `write` and `resume`: the response may omit partitions. Otherwise the step fails. */
+  /** For `write` and `resume`: always true. Without it, version 0.4.0 fails the step instead of omitting partitions. */
   allowsPartial: boolean;
 }
 

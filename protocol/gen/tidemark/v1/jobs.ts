@@ -53,7 +53,7 @@ export interface DescribeJobsRequest {
   group: string;
   topic: string;
   partition: number;
-  /** At most 1000, together with `by_id`. Without any job, the call only checks that every node supports job results. */
+  /** At most 1000, together with `by_id`. */
   offsets: number[];
   /** Maximum time to wait for one of the jobs to finish. 0 returns immediately. */
   maxWaitMs: number;
@@ -106,7 +106,7 @@ export interface CancelJobResponse {
   job:
     | JobStatus
     | undefined;
-  /** Repeats the field of the request. Earlier versions ignore it. */
+  /** Repeats the field of the request. */
   freeDedupe?: boolean | undefined;
 }
 

@@ -44,7 +44,7 @@ export interface DecideJobsRequest {
   /** The key hash of each record in `offsets`. Empty if jobs are not ordered by key. */
   keys: number[];
   logStartOffset: number;
-  /** The leader epoch of the caller. Absent if the request only settles jobs, or comes from an earlier version. */
+  /** The leader epoch of the caller. Absent if the request only settles jobs. */
   leaderEpoch?:
     | number
     | undefined;
@@ -68,7 +68,7 @@ export interface DecideJobsRequest {
   fromEnd?:
     | boolean
     | undefined;
-  /** Absent if no worker requests jobs, or if the caller runs an earlier version. */
+  /** Absent if no worker requests jobs. */
   policy:
     | RoundPolicy
     | undefined;
@@ -90,10 +90,7 @@ export interface DecideJobsRequest {
   /** For each record in `offsets`; see QueueBlockLatest. */
   redriveDistances: number[];
   /** The last stable offset of the partition. */
-  endOffset?:
-    | number
-    | undefined;
-  /** Absent if the caller runs an earlier version. */
+  endOffset?: number | undefined;
   advance?:
     | AdvanceLeaseCall
     | undefined;
@@ -311,11 +308,11 @@ export interface DecidedLease {
   leaseMs: number;
   /** True if the job may be crashing its workers. The worker then gets no other job in this response. */
   isSuspect: boolean;
-  /** True if this is the job's last attempt, so that a failure dead-letters it. Earlier versions do not set this field. */
+  /** True if this is the job's last attempt, so that a failure dead-letters it. */
   isLast?:
     | boolean
     | undefined;
-  /** The time left until the job is overdue. Unset if it has no expiry time or has started before. Earlier versions do not set this field. */
+  /** The time left until the job is overdue. Unset if it has no expiry time or has started before. */
   startWithinMs?:
     | number
     | undefined;
@@ -328,14 +325,14 @@ export interface ListQueueStatesRequest {
   /** An empty filter matches all queues. */
   group: string;
   topicId: string;
-  /** Selects several topics, unless `topic_id` is set. Earlier versions ignore this field. */
+  /** Selects several topics, unless `topic_id` is set. */
   topicIds: string[];
 }
 
 /** The queues that the node coordinates. */
 export interface ListQueueStatesResponse {
   queues: QueueSummary[];
-  /** The partitions of `__queue_state` that this listing covers. Earlier versions do not set this field. */
+  /** The partitions of `__queue_state` that this listing covers. */
   loaded:
     | LoadedPartitions
     | undefined;
@@ -559,7 +556,7 @@ export interface ChangeSharedQueueRequest {
 export interface JobStarts {
   count: number;
   intervalMs: number;
-  /** The requesting partition, which may have to wait for its turn. If absent, as from an earlier version, a slot is always reserved. */
+  /** The requesting partition, which may have to wait for its turn. */
   partition?:
     | number
     | undefined;
@@ -4980,7 +4977,7 @@ export const QueueCoordinatorService = {
     responseSerialize: (value: DelayedJobResponse): Buffer => Buffer.from(DelayedJobResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DelayedJobResponse => DelayedJobResponse.decode(value),
   },
-  /** Removes the holds of a dependent queue from all queues in one partition of `__queue_state`. Requires feature level 8. */
+  /** Removes the holds of a dependent queue from all queues in one partition of `__queue_state`. */
   releaseHolds: {
     path: "/tidemark.v1.QueueCoordinator/ReleaseHolds" as const,
     requestStream: false as const,
@@ -5031,7 +5028,7 @@ export interface QueueCoordinatorServer extends UntypedServiceImplementation {
   pinRecords: handleUnaryCall<PinRecordsRequest, PinRecordsResponse>;
   /** Finds the delayed record of a job. It is sent to the coordinator of the topic's delayed records. */
   findDelayedJob: handleUnaryCall<DelayedJobRequest, DelayedJobResponse>;
-  /** Removes the holds of a dependent queue from all queues in one partition of `__queue_state`. Requires feature level 8. */
+  /** Removes the holds of a dependent queue from all queues in one partition of `__queue_state`. */
   releaseHolds: handleUnaryCall<ReleaseHoldsRequest, ReleaseHoldsResponse>;
 }
 

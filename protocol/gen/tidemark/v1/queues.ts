@@ -16,13 +16,13 @@ export const JobOrder = {
   NONE: 0,
   /** KEY - Only the oldest unfinished job of each key is delivered. It also blocks its key while it waits for a retry. */
   KEY: 1,
-  /** LATEST - Like KEY, but a waiting job is superseded by a newer job with the same key. Requires feature level 5. */
+  /** LATEST - Like KEY, but a waiting job is superseded by a newer job with the same key. */
   LATEST: 2,
-  /** FROM_POLICY - The order is in `WorkRequest.policy`. A node of an earlier version refuses this value, and therefore cannot ignore the policy. */
+  /** FROM_POLICY - The order is in `WorkRequest.policy`. */
   FROM_POLICY: 3,
-  /** FROM_CONCURRENCY_POLICY - Like FROM_POLICY, for a policy with `concurrency`. A node that would ignore that limit refuses this value. */
+  /** FROM_CONCURRENCY_POLICY - Like FROM_POLICY, for a policy with `concurrency`. */
   FROM_CONCURRENCY_POLICY: 4,
-  /** FROM_SHARED_POLICY - Like FROM_POLICY, for a policy with `shared_by`. A node that would ignore that field refuses this value. */
+  /** FROM_SHARED_POLICY - Like FROM_POLICY, for a policy with `shared_by`. */
   FROM_SHARED_POLICY: 5,
 } as const;
 
@@ -56,10 +56,7 @@ export const JobOutcome = {
   DONE_IN_TRANSACTION: 6,
   /** PROGRESS - Report `progress` without changing the lease. */
   PROGRESS: 7,
-  /**
-   * RATE_LIMITED - Like RETURN, and pause the queue in all partitions for `after_ms`, at most one day. The pause applies even if the lease has ended.
-   * Requires feature level 7.
-   */
+  /** RATE_LIMITED - Like RETURN, and pause the queue in all partitions for `after_ms`, at most one day. The pause applies even if the lease has ended. */
   RATE_LIMITED: 8,
 } as const;
 
@@ -118,7 +115,7 @@ export interface WorkRequest {
   reportsResults: boolean;
   /**
    * Releases the jobs of `worker` that it has not received, without counting an attempt. Send this after a request for jobs has failed, and
-   * lease further jobs under a new id. Requires `max_jobs` to be 0. Ignored unless all nodes support feature level 8.
+   * lease further jobs under a new id. Requires `max_jobs` to be 0.
    */
   retirement?: Retirement | undefined;
 }
@@ -129,7 +126,7 @@ export interface Retirement {
   received: number[];
 }
 
-/** The filter, ordering and limits of a worker. Requires feature level 5. */
+/** The filter, ordering and limits of a worker. */
 export interface JobPolicy {
   /**
    * The conditions of the queue's filter. A new queue gets this filter. If the queue has a different one, or none, a request for jobs fails
@@ -142,11 +139,11 @@ export interface JobPolicy {
   perKey: number;
   /** Limits the rate of job starts across all workers and partitions to one per this time, from 0.001 ms to one day. 0: no limit. */
   startIntervalMs: number;
-  /** Maximum number of leased jobs across all workers and partitions; up to 1,000,000. Requires feature level 7. 0: no limit. */
+  /** Maximum number of leased jobs across all workers and partitions; up to 1,000,000. 0: no limit. */
   concurrency: number;
   /**
    * The queues that share the rate limit, the concurrency limit and the pause after RATE_LIMITED, in order of priority: up to 100, including
-   * the queue of the request. Requires feature level 8, and `read` on their topics and groups. Empty: the queue has its own limits.
+   * the queue of the request. Requires `read` on their topics and groups. Empty: the queue has its own limits.
    */
   sharedBy: SharingQueue[];
 }
@@ -366,7 +363,7 @@ export interface PeekJobsRequest {
   topic: string;
   partition: number;
   maxJobs: number;
-  /** Omit the jobs below this offset. Earlier versions ignore this field and `state`. */
+  /** Omit the jobs below this offset. */
   fromOffset?:
     | number
     | undefined;
@@ -413,7 +410,7 @@ export interface PurgeQueuesRequest {
 /** One result per partition. */
 export interface PurgeQueuesResponse {
   partitions: PurgeResult[];
-  /** The number of cancelled delayed records. Present only after a complete purge; earlier versions ignore `complete`. */
+  /** The number of cancelled delayed records. Present only after a complete purge. */
   delayedCancelled?:
     | number
     | undefined;
@@ -421,7 +418,7 @@ export interface PurgeQueuesResponse {
   delayedKept?:
     | number
     | undefined;
-  /** Repeats the field of the request. Earlier versions ignore it. */
+  /** Repeats the field of the request. */
   freeDedupe?: boolean | undefined;
 }
 

@@ -66,7 +66,7 @@ export interface AppendRedrivenResponse {
     | undefined;
   /** With an error: this request has certainly written nothing. */
   notWritten: boolean;
-  /** The offset of the first record. Earlier versions do not set it. */
+  /** The offset of the first record. */
   baseOffset?: number | undefined;
 }
 
