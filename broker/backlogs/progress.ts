@@ -3,15 +3,12 @@ import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { sqsGroupOf } from '../../protocol/jobs/queue-rules.ts'
 import { allOf } from '../../runtime/concurrently.ts'
-import { fetchOffsets, type GroupsDeps, type RemoteGroups } from '../groups/operations/groups.ts'
+import { type CommittedOffsetsDeps, loadCommittedIn } from '../groups/committed-offsets.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { type ListQueuesDeps, listQueues } from '../queues/list-queues.ts'
-import { nodeContext } from '../records/node-context.ts'
-import { type Router, THIS_NODE } from '../records/router.ts'
+import type { LogPositionsDeps } from '../records/log-positions.ts'
 
-export type ProgressDeps = { readonly router: Router<RemoteGroups> } & Pick<PartitionServices, 'connectionBudget'> &
-  GroupsDeps &
-  ListQueuesDeps
+export type ProgressDeps = CommittedOffsetsDeps & ListQueuesDeps & LogPositionsDeps & Pick<PartitionServices, 'runtime'>
 
 const TIMEOUT_MS = 5000
 
@@ -62,14 +59,6 @@ async function queueProgress(broker: ProgressDeps, topicId: string): Promise<Top
 
 export async function committedProgress(broker: ProgressDeps, group: string, topicId: string): Promise<Map<number, Progress>> {
   if (!broker.view.image.topics.has(CONSUMER_OFFSETS_TOPIC)) return new Map()
-  const coordinator = { topic: CONSUMER_OFFSETS_TOPIC, partition: broker.groups.topic.partitionOf(group)?.number ?? 0 }
-  const request = { group, memberId: undefined, partitions: [] }
-  const { partitions } = await broker.router.toLeader(THIS_NODE, coordinator, {
-    kind: 'read',
-    timeoutMs: TIMEOUT_MS,
-    local: () => fetchOffsets(nodeContext(broker, 'backlogs'), broker, request),
-    remote: (node) => node.fetchOffsets(request),
-  })
-  const own = partitions.filter((one) => one.topicId === topicId)
-  return new Map(own.map(({ partition, committed }) => [partition, { nextOffset: committed?.offset ?? 0, unfinished: 0 }]))
+  const committed = await loadCommittedIn(broker, group, topicId, TIMEOUT_MS)
+  return new Map(Array.from(committed, ([partition, { offset }]) => [partition, { nextOffset: offset, unfinished: 0 }]))
 }
