@@ -38,7 +38,7 @@ function queueWith(time: VirtualTime, { checkLeadership = () => {}, batches = []
     checkWatermarkKnown() {},
   }
   return new PartitionQueue({
-    createFilter: () => expect.unreachable(),
+    createFilter: (conditions) => ({ conditions, isEmpty: true }) as never,
     onScanned: () => {},
     partition: partition as unknown as Partition,
     clock: time,
