@@ -82,8 +82,7 @@ export const EXTENDED = [
   // Installation and deployment: `e2e/{bootstrap,package,compose}`. `deploy-tools` needs `.ci/install-kubernetes` and `systemd-analyze`.
   'test/e2e/{prepare,oldest-node,tracing,image,compose-secure}.test.ts',
   'test/e2e/deploy-{kubernetes,scaling,systemd,tools}.test.ts',
-  // Upgrades from and to unreleased versions: `compatibility/{rolling-upgrade,mixed-versions,archive-upgrade}`.
-  'test/compatibility/{upgrade-and-downgrade,transactions-upgrade}.test.ts',
+  // Data of a simulated later version: `compatibility/mixed-versions`.
   'test/faults/versions.test.ts',
   // Killed processes: the chaos run, `applications/kill`, and the failover tests of each feature.
   'test/integration/{groups/cluster,tables/table-kills,routes/kills,queues/latest-kills,queues/processes}.test.ts',
