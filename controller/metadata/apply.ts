@@ -293,6 +293,7 @@ class ImageDraft {
     if (implicit) topic.setImplicitMinIsr(version)
     else if (record.deadLetters !== undefined) topic.setDeadLetters(record.deadLetters)
     else if (record.hasDefaultReplicas !== undefined) topic.setDefaultReplicas(record.hasDefaultReplicas)
+    // Versions up to 0.4.0 stored some settings in these fields, which still older nodes skipped.
     else if (exactKey !== undefined) topic.setConfig(exactKey, exactValue, version)
     else if (addedKey !== undefined) topic.setConfig(addedKey, addedValue, version)
     else if (keptKey !== undefined) topic.setConfig(keptKey, keptValue, version)

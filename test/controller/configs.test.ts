@@ -38,16 +38,8 @@ describe('alterConfigs', () => {
     expect(image.topics.get('a')?.config.retentionMs).toBe(7_200_000)
   })
 
-  it('stores a Kafka-only setting in a form that 0.1.0 treats as a no-op, because an unknown name would stop that version', () => {
-    const { image, records } = alter([change('b', { 'flush.ms': '1000' })])
-    expect(records).toEqual([
-      {
-        record: {
-          $case: 'topicConfig',
-          value: expect.objectContaining({ key: '', value: undefined, keptKey: 'flush.ms', keptValue: '1000' }),
-        },
-      },
-    ])
+  it('stores a Kafka-only setting, also in snapshots', () => {
+    const { image } = alter([change('b', { 'flush.ms': '1000' })])
     expect(image.topics.get('b')?.configs).toEqual({ partitioner: 'murmur2', 'flush.ms': '1000' })
     expect(imageFromSnapshot(imageToSnapshot(image)).topics.get('b')?.configs).toEqual({ partitioner: 'murmur2', 'flush.ms': '1000' })
     expect(alter([change('b', {}, ['flush.ms'])], image).image.topics.get('b')?.configs).toEqual({ partitioner: 'murmur2' })
