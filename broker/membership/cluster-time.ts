@@ -76,8 +76,8 @@ export class ClusterTime implements SharedTime {
   }
 
   /**
-   * Applies the time from a heartbeat response. `time` is undefined if the controller has no time yet or runs an older version; the
-   * previous report then stays in effect.
+   * Applies the time from a heartbeat response. `time` is undefined if the controller has no time yet; the previous report then stays
+   * in effect.
    */
   update(time: ControllerTime | undefined): void {
     const atMs = this.#clock.monotonic()

@@ -69,8 +69,7 @@ async function failingBrokers({ view, channels, signal }: ReachabilityParts, sel
   )
   const results = onePerMachine(brokers).map(async (broker) =>
     channels.call(broker, ControllerService.probeNode, self, { timeoutMs: CALL_TIMEOUT_MS, signal }).then(
-      // Version 0.2.0 sets only `refused`.
-      ({ response }) => (response.unreachable || response.refused ? [broker.nodeId] : []),
+      ({ response }) => (response.unreachable ? [broker.nodeId] : []),
       () => [],
     ),
   )

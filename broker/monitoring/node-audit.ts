@@ -1,4 +1,4 @@
-/** Assembles the node's audit log. Loaded only if auditing or authentication is enabled. */
+/** Assembles the node's audit log. */
 import type { ActiveController } from '../../controller/requests/active-controller.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'

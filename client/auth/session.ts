@@ -108,11 +108,6 @@ export class Session {
         return
       } catch (caught) {
         const error = TidemarkError.from(caught)
-        // The node runs an older version that has no authentication.
-        if (error.code === 'UNSUPPORTED') {
-          this.#withoutAuthentication.add(connection)
-          return
-        }
         if (error.code !== 'UNAUTHENTICATED') throw error
         rejection ??= error
       }

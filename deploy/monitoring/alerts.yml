@@ -151,15 +151,6 @@ groups:
           summary: "Time-based retention is suspended, because too few nodes report their clocks."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#no-cluster-time"
 
-      - alert: TidemarkMachineAwaitsUpgrade
-        expr: max by (cluster) (tidemark_node_warning{code="MACHINE_AWAITS_UPGRADE"}) == 1
-        for: 1h
-        labels:
-          severity: warning
-        annotations:
-          summary: "The additional nodes of --cores cannot join until every node is upgraded."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#machine-that-awaits-an-upgrade"
-
       - alert: TidemarkAmbiguousDuration
         expr: max by (cluster) (tidemark_node_warning{code="AMBIGUOUS_DURATION"}) == 1
         for: 5m

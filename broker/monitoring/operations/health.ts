@@ -7,7 +7,7 @@ import { underReplicated } from '../../partitions/monitoring.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { type HealthReason, listedWarnings } from '../../telemetry/warnings.ts'
 import type { NodeStatus, ServingState } from '../node-status.ts'
-import { machineHealth } from './machine-health.ts'
+import { machineReasons } from './machine-health.ts'
 import { recoveryReasons, salvageWarnings } from './recovery-health.ts'
 
 export type HealthDeps = Pick<PartitionServices, 'config' | 'damage' | 'partitions' | 'time' | 'view'> & {
@@ -44,7 +44,6 @@ export function isNodeReady({ state, status }: HealthDeps): boolean {
 
 export function nodeHealth(_context: RequestContext, broker: HealthDeps): NodeHealth {
   const isReady = isNodeReady(broker)
-  const machine = machineHealth(broker)
   const { nodes } = broker.view.image
   const reasons = [
     ...stateReasons(broker),
@@ -56,7 +55,7 @@ export function nodeHealth(_context: RequestContext, broker: HealthDeps): NodeHe
     ...partitionReasons(broker),
     ...replicaReasons(broker),
     ...recoveryReasons(broker),
-    ...machine.reasons,
+    ...machineReasons(broker),
   ]
   return {
     isReady,
@@ -73,7 +72,6 @@ export function nodeHealth(_context: RequestContext, broker: HealthDeps): NodeHe
       ...clockWarnings(broker),
       ...certificateWarnings(broker),
       ...salvageWarnings(broker),
-      ...machine.warnings,
     ],
   }
 }

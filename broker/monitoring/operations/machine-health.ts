@@ -1,33 +1,24 @@
 /** The health of a machine's additional nodes, which its first node reports from the cluster metadata. */
 import { machineNodeIds } from '../../../controller/metadata/machines.ts'
-import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { hasRoom, isAvailable } from '../../../controller/metadata/lookup.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
+import type { HealthReason } from '../../telemetry/warnings.ts'
 
-type Findings = { readonly code: string; readonly message: string }[]
-
-export function machineHealth({ config, view: { image } }: Pick<PartitionServices, 'config' | 'view'>): {
-  reasons: Findings
-  warnings: Findings
-} {
+export function machineReasons({ config, view: { image } }: Pick<PartitionServices, 'config' | 'view'>): HealthReason[] {
   const { nodeCount, firstNodeId } = config.machine
-  if (nodeCount === 1 || firstNodeId !== undefined) return { reasons: [], warnings: [] }
-  // This is only a warning, because a rolling upgrade waits for each machine to become healthy.
-  if (!allNodesSupport(image, 'machines')) {
-    const message = 'the additional nodes of this machine cannot join until every node of the cluster is upgraded'
-    return { reasons: [], warnings: [{ code: 'MACHINE_AWAITS_UPGRADE', message }] }
-  }
+  if (nodeCount === 1 || firstNodeId !== undefined) return []
   const partitions = image.topics.values().flatMap((topic) => topic.partitions)
   const underReplicated = new Set(partitions.filter(({ isr, replicas }) => isr.length < replicas.length).map(({ leader }) => leader))
-  const reasons = machineNodeIds(config.nodeId, nodeCount)
+  return machineNodeIds(config.nodeId, nodeCount)
     .slice(1)
     .flatMap((nodeId) => reasonsOf(image, nodeId, underReplicated))
-  return { reasons, warnings: [] }
 }
 
-function reasonsOf({ nodes }: MetadataImage, nodeId: number, underReplicated: ReadonlySet<number>): Findings {
-  const reason = (problem: string, code = 'MACHINE_DEGRADED'): Findings => [{ code, message: `node ${nodeId} of this machine ${problem}` }]
+function reasonsOf({ nodes }: MetadataImage, nodeId: number, underReplicated: ReadonlySet<number>): HealthReason[] {
+  const reason = (problem: string, code = 'MACHINE_DEGRADED'): HealthReason[] => [
+    { code, message: `node ${nodeId} of this machine ${problem}` },
+  ]
   const node = nodes.get(nodeId)
   if (node?.firstNodeId === undefined) return reason('has not joined the cluster')
   if (!isAvailable(node)) return reason('is down')

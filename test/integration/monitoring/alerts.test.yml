@@ -881,21 +881,6 @@ tests:
               summary: The writers of a compacted topic use different partitioners.
               runbook_url: docs/operations/application-alerts.md#mixed-partitioners
 
-  - name: a machine awaits an upgrade
-    interval: 1m
-    input_series:
-      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="MACHINE_AWAITS_UPGRADE"}'
-        values: _ 1x70
-    alert_rule_test:
-      - { alertname: TidemarkMachineAwaitsUpgrade, eval_time: 60m, exp_alerts: [] }
-      - alertname: TidemarkMachineAwaitsUpgrade
-        eval_time: 61m
-        exp_alerts:
-          - exp_labels: { severity: warning, cluster: a }
-            exp_annotations:
-              summary: The additional nodes of --cores cannot join until every node is upgraded.
-              runbook_url: docs/operations/cluster-alerts.md#machine-that-awaits-an-upgrade
-
   - name: a setting has an ambiguous duration
     interval: 1m
     input_series:
