@@ -3,19 +3,18 @@ import { execFileSync, spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import type { TestContext } from 'vitest'
+import type { connect, Tidemark } from '../../client/index.ts'
+import type { Place } from '../faults/support.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 /** Ignored by git. It is below the project's root, so that the earlier versions find its packages. */
 const VERSIONS = join(ROOT, '.ci/results/versions')
 
-/** The commit of each released version, and the last commit at feature level 3. */
+/** The commits of the releases that the tests run. */
 const COMMITS = {
-  'version-1': '7fc2becfdcb585e2bd19910ce695fd2912e319a3',
-  'version-1-extended': '89e77ffc4fc99507e2b62a29649b498ac4156317',
   'version-0.2.0': 'a8305c06ec0cd1c66477df320852c5804ad24cda',
   'version-0.3.0': '2432f8f35a2ca4e48e05257fa744eb06605d8e5c',
   'version-0.4.0': 'c0b51aa0955a1042e338ae4770d02fa15a15091a',
-  'level-3': '87bf737d6a0f28ee847aa94f588d7c9462a3b80c',
 } as const
 
 const SOURCES = ['broker', 'cli', 'client', 'controller', 'log', 'protocol', 'runtime', 'schemas', 'package.json']
@@ -45,4 +44,12 @@ export function extractVersion({ skip }: Pick<TestContext, 'skip'>, version: key
     for (const path of [draft, `${draft}.tar`]) rmSync(path, { recursive: true, force: true })
   }
   return root
+}
+
+/** Connects with the library of the extracted version in `root`, until the test ends. */
+export async function connectAs(root: string, addresses: readonly string[], place: Place): Promise<Tidemark> {
+  const library: { connect: typeof connect } = await import(join(root, 'client/index.ts'))
+  const tm = await library.connect(addresses)
+  place.after(() => tm.close())
+  return tm
 }

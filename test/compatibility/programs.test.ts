@@ -1,5 +1,6 @@
 /** What people wrote against a released version works: programs of the library, scripts of the command, callers of the contract, names in settings and dashboards. */
 import { spawn } from 'node:child_process'
+import { existsSync } from 'node:fs'
 import { chmod, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
@@ -9,7 +10,8 @@ import { PROGRAM } from '../support/program.ts'
 import { type Surface, surfaceOf } from './surface.ts'
 
 const root = join(import.meta.dirname, '../..')
-const versions = (await readdir(import.meta.dirname)).filter((name) => name.startsWith('version-'))
+/** The releases whose programs must still work. The folders of earlier ones have only their data. */
+const versions = (await readdir(import.meta.dirname)).filter((name) => existsSync(join(import.meta.dirname, name, 'program.ts')))
 
 /** A program with all that it says, for the message when it fails. */
 function run(
@@ -85,11 +87,11 @@ describe.each(versions)('what was written against %s', (version) => {
     }
     expect(gone(then.nodeSettings, now.nodeSettings)).toEqual([])
     expect(gone(then.topicSettings, now.topicSettings)).toEqual([])
-    for (const [route, parameters] of Object.entries(then.routes ?? {})) {
-      expect(Object.keys(now.routes ?? {})).toContain(route)
-      expect(gone(parameters, now.routes?.[route]), route).toEqual([])
+    for (const [route, parameters] of Object.entries(then.routes)) {
+      expect(Object.keys(now.routes)).toContain(route)
+      expect(gone(parameters, now.routes[route]), route).toEqual([])
     }
-    expect(gone(then.metrics ?? [], now.metrics)).toEqual([])
+    expect(gone(then.metrics, now.metrics)).toEqual([])
     expect(now.errors).toMatchObject(then.errors)
   })
 

@@ -1,4 +1,4 @@
-/** A rolling upgrade of three secured nodes from earlier releases, under load. The nodes are real processes. */
+/** A rolling upgrade of three secured nodes from the previous release, under load. The nodes are real processes. */
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { getCACertificates, setDefaultCACertificates } from 'node:tls'
@@ -22,14 +22,12 @@ setDefaultCACertificates([...getCACertificates('default'), authority.cert])
 const place = usePlace()
 
 /**
- * `clusterLevel` is the feature level that the load raises the cluster to. The upgrade must not raise it further. With a much shorter
- * `intervalMs`, the clients and nodes together saturate two cores.
+ * `clusterLevel` is the feature level that the load raises the old cluster to. With a much shorter `intervalMs`, the clients and nodes
+ * together saturate two cores.
  */
-const RELEASES = [
-  { version: 'version-1-extended', clusterLevel: 1, intervalMs: 150 },
-  { version: 'version-0.2.0', clusterLevel: 6, intervalMs: 1000 },
-  { version: 'version-0.3.0', clusterLevel: 7, intervalMs: 1000 },
-  { version: 'version-0.4.0', clusterLevel: 8, intervalMs: 1000 },
+const LOADS = [
+  { clusterLevel: 1, intervalMs: 150 },
+  { clusterLevel: 8, intervalMs: 1000 },
 ] as const
 
 /** The topics that receive each record exactly once, from a route or a consumer of the same name. */
@@ -46,7 +44,7 @@ interface Upgrade {
   readonly load: UpgradeLoad
 }
 
-async function startCluster(directory: string, sources: string, hasLevel6: boolean): Promise<ClusterProcess> {
+async function startCluster(directory: string, sources: string, hasAllFeatures: boolean): Promise<ClusterProcess> {
   const { adminPasswordFile, clusterSecretFile } = await writeSecrets(directory)
   const { cert, key } = certificate()
   for (const [name, text] of Object.entries({ 'node.pem': cert, 'node.key': key, 'ca.pem': authority.cert }))
@@ -61,7 +59,7 @@ async function startCluster(directory: string, sources: string, hasLevel6: boole
     TIDEMARK_PUSH_ALLOW: '127.0.0.1',
     TIDEMARK_GROUPS_OFFSETS_PARTITIONS: '3',
     TIDEMARK_QUEUES_STATE_PARTITIONS: '3',
-    ...(hasLevel6 && {
+    ...(hasAllFeatures && {
       TIDEMARK_TRANSACTIONS_STATE_PARTITIONS: '3',
       TIDEMARK_ARCHIVE_URL: pathToFileURL(join(directory, 'archive')).href,
       TIDEMARK_ARCHIVE_EVERY: '3s',
@@ -125,8 +123,8 @@ async function startLoad(upgrade: Upgrade): Promise<void> {
   }
 }
 
-/** Adds the features of levels 4 to 6. Resolves once the old nodes have archived records, so that the new ones continue their archive. */
-async function startLevel6Load({ root, libraries, load }: Upgrade): Promise<void> {
+/** Adds a route, transactions and job results. Resolves once the old nodes have archived records, so that the new ones continue their archive. */
+async function startFeatureLoad({ root, libraries, load }: Upgrade): Promise<void> {
   const [old, current] = await Promise.all([libraries.old(APP), libraries.new(APP)])
   for (const topic of COPIES) {
     await root.admin.createTopic(topic, { partitions: 1, replicas: 3 })
@@ -141,7 +139,7 @@ async function startLevel6Load({ root, libraries, load }: Upgrade): Promise<void
   await expect.poll(async () => (await archiveOf(root)).map(({ sizeBytes }) => sizeBytes > 0)).toEqual([true, true, true])
 }
 
-/** Adds a job with the options of level 7 on the old nodes. Returns a check that the upgraded nodes run it once. */
+/** Adds a job with a deduplication value on the old nodes. Returns a check that the upgraded nodes run it once. */
 async function addDeduplicatedJob({ root, libraries }: Upgrade): Promise<() => Promise<void>> {
   await root.admin.createTopic('deduplicated', { partitions: 1, replicas: 3 })
   const open = async (connectAs: Connect) => (await connectAs(APP)).queue('deduplicated', { group: 'g', results: 'string' })
@@ -259,26 +257,27 @@ async function expectNothingLost(upgrade: Upgrade): Promise<void> {
   for (const [name, values] of load.received) if (name.startsWith('HTTP reader')) expect(values.toSorted(), name).toEqual(stored.toSorted())
 }
 
-it.for(RELEASES)('upgrades three secured nodes from $version under load and loses nothing', { timeout: 600_000 }, async (from, context) => {
-  const hasLevel6 = from.clusterLevel >= 6
+it.for(LOADS)('upgrades three secured nodes of 0.4.0 at level $clusterLevel under load', { timeout: 600_000 }, async (from, context) => {
+  const hasAllFeatures = from.clusterLevel === 8
   const directory = await place.directory()
-  const previous = extractVersion(context, from.version)
+  const previous = extractVersion(context, 'version-0.4.0')
   const oldLibrary: { connect: typeof connect } = await import(join(previous, 'client/index.ts'))
-  const cluster = await startCluster(directory, previous, hasLevel6)
+  const cluster = await startCluster(directory, previous, hasAllFeatures)
   const libraries = { old: connectWith(oldLibrary.connect, cluster), new: connectWith(connect, cluster) }
   using receiver = await startReceiver()
   const root = await libraries.new(ADMIN)
   const upgrade = { cluster, root, libraries, receiver, load: new UpgradeLoad(from.intervalMs) }
   try {
     await startLoad(upgrade)
-    if (hasLevel6) await startLevel6Load(upgrade)
-    const expectJobRunsOnce = from.clusterLevel >= 7 ? await addDeduplicatedJob(upgrade) : undefined
-    const expectValueIsFree = from.clusterLevel >= 8 ? await freeDedupeValue(upgrade) : undefined
+    if (hasAllFeatures) await startFeatureLoad(upgrade)
+    const expectJobRunsOnce = hasAllFeatures ? await addDeduplicatedJob(upgrade) : undefined
+    const expectValueIsFree = hasAllFeatures ? await freeDedupeValue(upgrade) : undefined
     const expectSamePartitions = await placeKeys(upgrade, 'keyed-before')
     await expectProgress(upgrade, 'no upgraded node')
 
     // The active controller goes last, so the other nodes register with a controller of the old version.
-    const { controllerId } = await root.admin.describeCluster()
+    const { controllerId, featureLevel } = await root.admin.describeCluster()
+    expect(featureLevel).toBe(from.clusterLevel)
     const order = [...cluster.nodes.slice(controllerId), ...cluster.nodes.slice(0, controllerId)]
     for (const [index, node] of order.entries()) {
       await node.stop()
@@ -292,7 +291,7 @@ it.for(RELEASES)('upgrades three secured nodes from $version under load and lose
       await expectProgress(upgrade, `${index + 1} upgraded nodes`)
     }
     await expectNothingLost(upgrade)
-    if (hasLevel6) await expectExactCopies(upgrade)
+    if (hasAllFeatures) await expectExactCopies(upgrade)
     await expectJobRunsOnce?.()
     await expectValueIsFree?.()
     await expectSamePartitions()
@@ -305,10 +304,5 @@ it.for(RELEASES)('upgrades three secured nodes from $version under load and lose
     await upgrade.load.stop()
   }
   const { featureLevel, nodes } = await root.admin.describeCluster()
-  expect([featureLevel, ...nodes.map((node) => node.featureLevel)]).toEqual([
-    from.clusterLevel,
-    FEATURE_LEVEL,
-    FEATURE_LEVEL,
-    FEATURE_LEVEL,
-  ])
+  expect([featureLevel, ...nodes.map((node) => node.featureLevel)]).toEqual([8, FEATURE_LEVEL, FEATURE_LEVEL, FEATURE_LEVEL])
 })

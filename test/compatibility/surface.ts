@@ -1,5 +1,4 @@
 /** What programs, scripts and dashboards name: exports, commands with their options, settings, error codes. */
-import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Command } from 'commander'
 import type * as Testing from '../../testing/index.ts'
@@ -12,28 +11,25 @@ export interface Surface {
   readonly topicSettings: readonly string[]
   /** The number of each code. */
   readonly errors: Readonly<Record<string, number>>
-  /** The HTTP routes, such as `GET /topics/{topic}/records`, with the names of their parameters. Absent in version-1. */
-  readonly routes?: Readonly<Record<string, readonly string[]>>
-  /** The name and type of each metric of a new node, such as `tidemark_groups gauge`. Absent before 0.2.0. */
-  readonly metrics?: readonly string[]
+  /** The HTTP routes, such as `GET /topics/{topic}/records`, with the names of their parameters. */
+  readonly routes: Readonly<Record<string, readonly string[]>>
+  /** The name and type of each metric of a new node, such as `tidemark_groups gauge`. */
+  readonly metrics: readonly string[]
 }
 
-/** Versions up to 0.2.0 have no `tidemark/schemas`. */
 const ENTRY_POINTS = { tidemark: 'client/index.ts', 'tidemark/schemas': 'client/schemas/index.ts', 'tidemark/testing': 'testing/index.ts' }
 
-/** Of the sources below `root`, of whatever version. */
+/** Of the sources below `root`. */
 export async function surfaceOf(root: string): Promise<Surface> {
   const load = (path: string) => import(join(root, path))
   const { createProgram } = await load('cli/main.ts')
-  const settings = ['broker/config/node-settings.ts', 'broker/node-settings.ts'].find((path) => existsSync(join(root, path)))
-  const { NODE_SETTINGS } = await load(settings as string)
-  const topics = ['protocol/settings/topic-config.ts', 'protocol/topic-config.ts'].find((path) => existsSync(join(root, path)))
-  const { TOPIC_SETTINGS } = await load(topics as string)
+  const { NODE_SETTINGS } = await load('broker/config/node-settings.ts')
+  const { TOPIC_SETTINGS } = await load('protocol/settings/topic-config.ts')
   const { ERRORS } = await load('protocol/errors.ts')
   const errors = Object.entries<{ readonly number: number }>(ERRORS).map(([code, { number }]) => [code, number])
   const { startTidemark }: typeof Testing = await load('testing/index.ts')
   await using node = await startTidemark()
-  const entries = Object.entries(ENTRY_POINTS).filter(([, path]) => existsSync(join(root, path)))
+  const entries = Object.entries(ENTRY_POINTS)
   return {
     exports: Object.fromEntries(await Promise.all(entries.map(async ([name, path]) => [name, Object.keys(await load(path)).sort()]))),
     commands: Object.fromEntries(commandsOf(await createProgram(), [])),

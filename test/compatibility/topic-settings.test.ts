@@ -1,8 +1,7 @@
 /** Kafka's topic settings and cluster-wide defaults across versions: a downgrade, and the stored format of feature level 3. */
-import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import type { ConfigEntry, Tidemark } from '../../client/index.ts'
-import { refusal, ROOT, usePlace, valuesIn } from '../faults/support.ts'
+import { usePlace, valuesIn } from '../faults/support.ts'
 import { KAFKA_SETTINGS } from '../protocol/kafka-topic-settings.ts'
 import { extractVersion } from './history.ts'
 import { client, start, unpack } from './stored-nodes.ts'
@@ -12,35 +11,23 @@ const place = usePlace()
 const configsOf = async ({ admin }: Tidemark): Promise<Record<string, object>> =>
   Object.fromEntries((await admin.listTopics()).map(({ name, configs }) => [name, configs]))
 
-it("earlier versions start with Kafka's topic settings, and refuse to start with a cluster-wide default", async (context) => {
-  const directory = await place.directory()
-  const earlier = (['version-1-extended', 'version-1'] as const).map((version) => extractVersion(context, version))
-  const node = await place.node(join(directory, 'node'))
-  const restart = async (sources: string): Promise<Tidemark> => {
-    await node.stop()
-    node.sources = sources
-    await node.start()
-    return place.connect(node.address)
-  }
+it("version 0.4.0 starts on a new data directory, with the same values of Kafka's topic settings", async (context) => {
+  const released = extractVersion(context, 'version-0.4.0')
+  const node = await place.node(await place.directory())
   await node.start()
   const tm = await place.connect(node.address)
   await Promise.all(KAFKA_SETTINGS.map(([key, value], at) => tm.admin.createTopic(`t${at}`, { configs: { [key]: value } })))
   await tm.admin.createTopic('forever', { configs: { 'retention.ms': '9223372036854775807', 'segment.ms': '100' } })
+  await tm.admin.alterConfigs('forever', { reset: ['segment.ms'] })
   await tm.producer().send('forever', { value: 'kept' })
   const given = await configsOf(tm)
 
-  for (const sources of earlier) {
-    const old = await restart(sources)
-    const approximated = await configsOf(old)
-    expect(Object.keys(approximated)).toEqual(Object.keys(given))
-    expect(approximated['forever']).toEqual({ partitioner: 'murmur2', 'retention.ms': 'unlimited', 'segment.ms': '1000' })
-    expect(await valuesIn(old, 'forever')).toEqual(['kept'])
-  }
-
-  await (await restart(ROOT)).admin.alterClusterConfigs({ set: { 'retention.ms': 'unlimited' } })
   await node.stop()
-  node.sources = earlier[0] as string
-  expect(await refusal(node)).toContain('DATA_DIR_INVALID')
+  node.sources = released
+  await node.start()
+  const downgraded = await place.connect(node.address)
+  expect(await configsOf(downgraded)).toEqual(given)
+  expect(await valuesIn(downgraded, 'forever')).toEqual(['kept'])
 })
 
 interface Contents {

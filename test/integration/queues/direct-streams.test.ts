@@ -1,6 +1,5 @@
-/** Workers and waits for results use direct streams, and fall back to gRPC with an older node. */
+/** Workers and waits for results use direct streams. */
 import { execFile } from 'node:child_process'
-import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { Quotas } from '../../../broker/access/quotas.ts'
@@ -12,8 +11,6 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { CHANNEL_OPTIONS, watchRulesOf } from '../../../protocol/grpc/grpc-dial.ts'
 import { TlsClient } from '../../../runtime/tls-client.ts'
 import { startTidemark } from '../../../testing/index.ts'
-import { usePlace } from '../../faults/support.ts'
-import { extractVersion } from '../../compatibility/history.ts'
 import { authority } from '../tls-support.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 
@@ -125,21 +122,4 @@ it('lets a program that only looks up jobs exit without closing its connection',
     console.log('done')`
   const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program], { timeout: 60_000 })
   expect(stdout).toBe('done\n')
-})
-
-describe('an older node', () => {
-  const place = usePlace()
-
-  it('serves workers and waits for results over gRPC', async (context) => {
-    const old = await place.node(join(await place.directory(), 'old'))
-    old.sources = extractVersion(context, 'version-0.2.0')
-    await old.start()
-    const tm = await place.connect(old.address)
-    await tm.admin.createTopic('jobs', { partitions: 1 })
-    const { calls } = spyOnStreams()
-    const { run } = startWorkers(tm, 1)
-    while (calls.mock.calls.length === 0) expect(await run(1)).toBe(1)
-    for (const number of [2, 3, 4]) expect(await run(number)).toBe(number)
-    expect(calls.mock.settledResults).toMatchObject([{ type: 'rejected', value: { code: 'UNSUPPORTED' } }])
-  })
 })

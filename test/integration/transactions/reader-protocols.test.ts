@@ -1,15 +1,12 @@
-/** Read-committed behaviour through the Kafka protocol, the command line, and the libraries of earlier versions. */
-import { join } from 'node:path'
+/** Read-committed behaviour through the Kafka protocol and the command line. */
 import { beforeAll, expect, it } from 'vitest'
 import { FETCH, LIST_OFFSETS } from '../../../broker/transport/kafka/schemas/data.ts'
 import { SHARE_FETCH } from '../../../broker/transport/kafka/schemas/share.ts'
-import type { connect } from '../../../client/index.ts'
 import { readRecords, splitBatches } from '../../../protocol/records/batch-reader.ts'
 import { runCli } from '../../cli/support.ts'
-import { extractVersion } from '../../compatibility/history.ts'
 import { RawClient } from '../../support/raw-kafka-client.ts'
 import { type Deployment, OPEN_NODE } from '../topologies.ts'
-import { BLOCKED, COMMITTED, commitAt, lagOf, mixedTopic, NO_LAG, read, STORED } from './reader-support.ts'
+import { BLOCKED, COMMITTED, commitAt, mixedTopic, STORED } from './reader-support.ts'
 import { NEVER_MS } from '../../support/timeouts.ts'
 
 let cluster: Deployment
@@ -87,22 +84,4 @@ it('group lag shows the records behind an open transaction separately from the l
   const { stdout } = await runCli(['group', 'lag', 'blocked', '--bootstrap', cluster.entry.address])
   expect(stdout).toMatch(/ blocked\nblocked +0 +6 +11 +0 .* 2\n$/i)
   await open.abort()
-})
-
-it.for(['version-1', 'version-1-extended'] as const)('the library of %s reads only committed records', async (version, context) => {
-  const library: { connect: typeof connect } = await import(join(extractVersion(context, version), 'client/index.ts'))
-  await using old = await library.connect(cluster.entry.address)
-  const open = await mixedTopic(cluster, version)
-  expect(await read(old, version)).toEqual(COMMITTED)
-
-  const handled: string[] = []
-  const stop = new AbortController()
-  const member = old.consumer(version, { group: version, start: 'earliest' })
-  const running = member.run(({ value }) => void handled.push(String(value)), { signal: stop.signal })
-  await expect.poll(() => handled).toEqual(COMMITTED)
-  await open.commit()
-  await expect.poll(() => handled).toEqual([...COMMITTED, ...BLOCKED])
-  stop.abort()
-  await running
-  expect(await lagOf(cluster.tm, version)).toMatchObject(NO_LAG)
 })
