@@ -8,7 +8,6 @@
 import type http from 'node:http'
 import { createRequire } from 'node:module'
 import net from 'node:net'
-import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { CALLER_HEADER, FORWARDED_FOR_HEADER, NODE_PROOF_HEADER } from '../../../protocol/grpc/forwarding.ts'
 import { encodeCaller } from '../../access/forwarded-caller.ts'
@@ -88,8 +87,8 @@ export class NodeGateway {
     const isVerifiedHere = authorization === undefined ? guard.certificateLogin(peer) !== undefined : isBasic(authorization)
     if (!isVerifiedHere) return { ...relayed, ...credentials }
     const caller = encodeCaller(await guard.identify(peer, authorization), undefined, view.image.version)
-    // Older nodes, and nodes that do not share a secret with this one, ignore the identity and still need the password.
-    const isTrusted = config.auth.clusterSecretFile !== '' && allNodesSupport(view.image, 'relayed-caller')
+    // A node that does not share a secret with this one ignores the identity, and still needs the password.
+    const isTrusted = config.auth.clusterSecretFile !== ''
     return { ...relayed, [CALLER_HEADER]: caller, ...(!isTrusted && credentials) }
   }
 

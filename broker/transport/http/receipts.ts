@@ -4,7 +4,6 @@ import type { Receipt } from '../../queues/operations/receipts.ts'
 
 const RECEIPTS_MAX = 1000
 
-/** The topic comes last, because earlier versions neither write nor read it. */
 export function encodeReceipt({ group, worker, partition, offset, attempt, topic }: Receipt): string {
   return Buffer.from(JSON.stringify([group, worker, partition, offset, attempt, topic])).toString('base64url')
 }
@@ -21,12 +20,9 @@ export function decodeReceipts(given: unknown, topic?: string): Map<Receipt, str
 
 function decodeReceipt(text: unknown, pathTopic: string | undefined): Receipt {
   const [group, worker, partition, offset, attempt, ownTopic] = fieldsOf(text)
-  const shown = JSON.stringify(text)?.slice(0, 80) ?? '(missing)'
-  if (typeof group !== 'string' || typeof worker !== 'string' || ![partition, offset, attempt].every(isCount))
-    throw invalidRequest(`invalid receipt ${shown}: use the receipt of a received job`)
   const topic = pathTopic ?? ownTopic
-  if (typeof topic !== 'string')
-    throw invalidRequest(`receipt ${shown} was issued by an earlier version and cannot be used in a transaction: receive the job again`)
+  if (typeof topic !== 'string' || typeof group !== 'string' || typeof worker !== 'string' || ![partition, offset, attempt].every(isCount))
+    throw invalidRequest(`invalid receipt ${JSON.stringify(text)?.slice(0, 80) ?? '(missing)'}: use the receipt of a received job`)
   return { topic, group, worker, partition: Number(partition), offset: Number(offset), attempt: Number(attempt) }
 }
 
