@@ -1,12 +1,13 @@
 /** Generates the reference of the permissions that each call requires. */
-import { HTTP_PERMISSIONS, KAFKA_PERMISSIONS, type RequiredPermission, SQS_PERMISSIONS } from '../../broker/access/required-permissions.ts'
+import { KAFKA_PERMISSIONS, type RequiredPermission, SQS_PERMISSIONS } from '../../broker/access/required-permissions.ts'
 import { GRPC_PERMISSIONS } from '../../broker/api/methods.ts'
+import { ROUTES } from '../../broker/transport/http/routes.ts'
 import { code, generatedFrom, page, table } from './markdown.ts'
 
 const PROTOCOLS: Readonly<Record<string, Readonly<Record<string, readonly RequiredPermission[]>>>> = {
   gRPC: GRPC_PERMISSIONS,
   Kafka: KAFKA_PERMISSIONS,
-  HTTP: HTTP_PERMISSIONS,
+  HTTP: Object.fromEntries(ROUTES.map(({ method, path, permissions }) => [`${method} ${path}`, permissions])),
   SQS: SQS_PERMISSIONS,
 }
 

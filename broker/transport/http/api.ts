@@ -6,7 +6,6 @@
  */
 import { ApiDescriptors } from '../../../protocol/grpc/api-descriptors.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import { stillStarting } from '../grpc/status.ts'
@@ -16,44 +15,15 @@ import { Console } from './console.ts'
 import { deferEvents, wantsEvents } from './event-stream.ts'
 import { accessOf, checkForwarding, contextOf, type Exchange, isRegistryRequest, pathOf, replyError, replyJson } from './exchange.ts'
 import type { HttpNode } from './http-node.ts'
-import { cancel, result, retryFailed, runNow, status } from './job-status.ts'
-import { addJobs } from './job-writes.ts'
 import { NodeGateway } from './node-gateway.ts'
 import { openApi } from './openapi.ts'
 import { handleOrigin } from './origins.ts'
-import { receive, settle } from './queue-jobs.ts'
-import { readRecords } from './record-reads.ts'
-import { writeRecords } from './record-writes.ts'
 import { type BodyExchange, BodyMemory, contentType, RequestBody } from './request-body.ts'
+import type { Route } from './route.ts'
+import { ROUTES } from './routes.ts'
 import { handleRegistry } from './schema-registry.ts'
-import { transact } from './transactions.ts'
-
-interface Route {
-  readonly method: string
-  /** The path pattern. The value of its `{topic}` segment is passed to `handle` as `name`. */
-  readonly path: string
-  handle(exchange: BodyExchange, broker: Broker, context: RequestContext, name: string): Promise<void>
-}
 
 const TOPIC = '{topic}'
-
-export const ROUTES: readonly Route[] = [
-  { method: 'GET', path: '/topics/{topic}/records', handle: readRecords },
-  { method: 'POST', path: '/topics/{topic}/records', handle: writeRecords },
-  { method: 'POST', path: '/queues/{topic}/add', handle: addJobs },
-  { method: 'POST', path: '/queues/{topic}/receive', handle: receive },
-  { method: 'POST', path: '/queues/{topic}/ack', handle: settle('ack') },
-  { method: 'POST', path: '/queues/{topic}/retry', handle: settle('retry') },
-  { method: 'POST', path: '/queues/{topic}/reject', handle: settle('reject') },
-  { method: 'POST', path: '/queues/{topic}/extend', handle: settle('extend') },
-  { method: 'POST', path: '/queues/{topic}/progress', handle: settle('progress') },
-  { method: 'GET', path: '/queues/{topic}/status', handle: status },
-  { method: 'GET', path: '/queues/{topic}/result', handle: result },
-  { method: 'POST', path: '/queues/{topic}/cancel', handle: cancel },
-  { method: 'POST', path: '/queues/{topic}/retry-job', handle: retryFailed },
-  { method: 'POST', path: '/queues/{topic}/run-now', handle: runNow },
-  { method: 'POST', path: '/transactions', handle: transact },
-]
 
 /**
  * Matches `/nodes/ID/…`, the path of a request to forward to node ID. It does not match `/nodes/1/nodes/2/…`, so a request is forwarded at

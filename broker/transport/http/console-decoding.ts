@@ -5,7 +5,7 @@ import { checkCount, invalidRequest } from '../../limits/request-checks.ts'
 import type { Decoded } from '../../records/framed-records.ts'
 import { accessOf, replyJson } from './exchange.ts'
 import { isObject } from './json.ts'
-import { parseBody } from './queue-jobs.ts'
+import { parseBody } from './json-body.ts'
 import { characterStart } from './record-text.ts'
 import type { BodyExchange } from './request-body.ts'
 

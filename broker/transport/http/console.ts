@@ -13,6 +13,7 @@ import type { ConsoleFiles, ServedConsole } from '../node-network.ts'
 import { decodeFields } from './console-decoding.ts'
 import { encodeFields } from './console-encoding.ts'
 import { accessOf, contextOf, type Exchange, pathOf, replyJson } from './exchange.ts'
+import { parametersOf } from './query.ts'
 import type { BodyExchange } from './request-body.ts'
 
 /** The folder of the files whose names contain a content hash, so that browsers can cache them indefinitely. */
@@ -87,7 +88,7 @@ export class Console {
   async #serveSession(exchange: Exchange): Promise<void> {
     const { config, view, status, guard } = this.#broker
     const access = await accessOf(this.#broker, exchange)
-    const query = new URLSearchParams(exchange.request.url?.split('?')[1])
+    const query = parametersOf(exchange.request)
     const allowed = (type: ResourceType, name: string): readonly string[] =>
       ACL_OPERATIONS.filter((operation) => (name === '' ? access.allowsSome(operation, type) : access.allows(operation, type, name)))
     replyJson(exchange, 200, {
@@ -129,7 +130,7 @@ export class Console {
    */
   async #serveLags(exchange: Exchange): Promise<void> {
     const access = await accessOf(this.#broker, exchange)
-    const query = new URLSearchParams(exchange.request.url?.split('?')[1])
+    const query = parametersOf(exchange.request)
     const [groups, topics] = [query.getAll('group'), query.getAll('topic')]
     if (groups.length === 0 || groups.length !== topics.length || groups.length > CURVES_MAX)
       throw invalidRequest(

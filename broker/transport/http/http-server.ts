@@ -1,5 +1,5 @@
 /**
- * The node's HTTP server. It handles `/livez`, `/readyz`, `/healthz`, `/metrics` and `/metrics/targets`; any other path loads `api.ts`.
+ * The node's HTTP server. It handles `/livez`, `/readyz`, `/healthz`, `/metrics` and `/metrics/targets`; any other path goes to `api.ts`.
  * A WebSocket at `/ws` carries STOMP.
  *
  * When ACLs are enforced, the status in `/healthz` is public. Its details, and `/metrics`, require `describe` on the cluster.

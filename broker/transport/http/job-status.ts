@@ -17,17 +17,68 @@ import { type Exchange, reply } from './exchange.ts'
 import { durationOf } from './json.ts'
 import { runLongRequest, throwIfRevoked } from './long-request.ts'
 import { numberOf, queryOf } from './query.ts'
-import { bodyOf } from './queue-jobs.ts'
+import { bodyOf } from './json-body.ts'
 import type { BodyExchange } from './request-body.ts'
+import { count, described, type Fields, flag, json, object, type Route, ref, text, DESCRIBE_JOB, WORK } from './route.ts'
 
-const JOB_FIELDS = ['id', 'group', 'partition', 'offset'] as const
+const JOB = { id: described(text, 'Replaces group, partition and offset.'), group: text, partition: count, offset: count }
+const QUERY = { ...JOB, wait: described(text, 'How long to wait for the job to finish, such as 20s.') }
+const CANCEL_FIELDS = { ...JOB, freeDedupe: flag('Lets another job use its dedupe value.') }
+const RETRY_FIELDS = {
+  ...JOB,
+  finishedAt: described(count, 'Retries only the failure with this time, which makes the request safe to repeat.'),
+}
 
-export function status(exchange: Exchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
+const STATUS = json(ref('JobStatus'))
+const READ = { method: 'GET', permissions: DESCRIBE_JOB, query: QUERY } as const
+const change = (fields: Fields) => ({ method: 'POST', permissions: WORK, request: json(object(fields, [])), response: STATUS }) as const
+
+export const JOB_ROUTES: readonly Route[] = [
+  {
+    ...READ,
+    path: '/queues/{topic}/status',
+    operationId: 'getJobStatus',
+    summary: 'Returns the state of a job, with its progress or its result.',
+    response: STATUS,
+    handle: status,
+  },
+  {
+    ...READ,
+    path: '/queues/{topic}/result',
+    operationId: 'getJobResult',
+    summary: 'Returns the result of a job as it is stored. Responds with 204 if it is empty, and with 202 if the job has not finished.',
+    response: { ...json({}), 'application/octet-stream': {} },
+    handle: result,
+  },
+  {
+    ...change(CANCEL_FIELDS),
+    path: '/queues/{topic}/cancel',
+    operationId: 'cancelJob',
+    summary: 'Cancels a job unless it has finished, and returns its state.',
+    handle: cancel,
+  },
+  {
+    ...change(RETRY_FIELDS),
+    path: '/queues/{topic}/retry-job',
+    operationId: 'retryFailedJob',
+    summary: 'Runs a failed job again under its id. The jobs that failed only because of it resume.',
+    handle: retryFailed,
+  },
+  {
+    ...change(JOB),
+    path: '/queues/{topic}/run-now',
+    operationId: 'runJobNow',
+    summary: 'Ends the delay or the backoff of a job.',
+    handle: runNow,
+  },
+]
+
+function status(exchange: Exchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
   return withStatus(exchange, broker, context, topic, (job) => replyStatus(exchange, 200, job))
 }
 
 /** Responds with the result as it is stored, or with 202 and the job's status if the job has not finished. */
-export function result(exchange: Exchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
+function result(exchange: Exchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
   return withStatus(exchange, broker, context, topic, (job, error) => {
     if (error !== undefined) throw error
     if (!isFinal(job)) return replyStatus(exchange, 202, job)
@@ -37,22 +88,22 @@ export function result(exchange: Exchange, broker: Broker, context: RequestConte
   })
 }
 
-export async function cancel(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
-  const { freeDedupe = false, ...fields } = await bodyOf(exchange, [...JOB_FIELDS, 'freeDedupe'])
+async function cancel(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
+  const { freeDedupe = false, ...fields } = await bodyOf(exchange, CANCEL_FIELDS)
   if (typeof freeDedupe !== 'boolean') throw invalidRequest('freeDedupe must be true or false')
   const request = { ...jobOf(topic, fields), freeDedupe }
   replyStatus(exchange, 200, await audited(cancelJob, JOB_CANCELLATION)(context, broker, request))
 }
 
-export async function retryFailed(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
-  const { finishedAt, ...fields } = await bodyOf(exchange, [...JOB_FIELDS, 'finishedAt'])
+async function retryFailed(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
+  const { finishedAt, ...fields } = await bodyOf(exchange, RETRY_FIELDS)
   const failedMs = numberOf(finishedAt === undefined ? undefined : JSON.stringify(finishedAt), 'finishedAt', 0, Number.MAX_SAFE_INTEGER)
   const { job, applied } = await audited(retryJob, JOB_RETRY)(context, broker, { ...jobOf(topic, fields), failedMs })
   replyStatus(exchange, 200, job, applied)
 }
 
-export async function runNow(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
-  const request = jobOf(topic, await bodyOf(exchange, JOB_FIELDS))
+async function runNow(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
+  const request = jobOf(topic, await bodyOf(exchange, JOB))
   const { job, applied } = await audited(runJobNow, JOB_RUN_NOW)(context, broker, request)
   replyStatus(exchange, 200, job, applied)
 }
@@ -64,7 +115,7 @@ async function withStatus(
   topic: string,
   respond: (job: JobStatus, missingResult: Error | undefined) => void,
 ): Promise<void> {
-  const query = queryOf(exchange.request, [...JOB_FIELDS, 'wait'])
+  const query = queryOf(exchange.request, QUERY)
   const { id, offset, ...queue } = jobOf(topic, query)
   const selection = selectionOf({ ...queue, id, offset })
   const maxWaitMs = durationOf(query.wait ?? 0, 'wait')
@@ -78,7 +129,7 @@ async function withStatus(
   })
 }
 
-function jobOf(topic: string, fields: Partial<Record<(typeof JOB_FIELDS)[number], unknown>>): CancelJobRequest {
+function jobOf(topic: string, fields: Partial<Record<keyof typeof JOB, unknown>>): CancelJobRequest {
   const { id, group } = fields
   if (id !== undefined) {
     const job = parseJobId(id)

@@ -1,5 +1,6 @@
 /** `POST /queues/TOPIC/add`: adds one job or a list of jobs, and returns their ids. All are validated before any is written. */
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import { DEPENDENCIES_MAX } from '../../../protocol/jobs/job-headers.ts'
 import { formatJobId } from '../../../protocol/jobs/job-ids.ts'
 import { type CheckedJob, checkJobOptions, type JobOptions } from '../../../protocol/jobs/job-options.ts'
 import { elementSources, memberSources } from '../../../protocol/json/json-source.ts'
@@ -13,18 +14,42 @@ import { invalidRecordError } from '../../records/schema-check.ts'
 import type { NewRecord, TopicWriter } from '../../records/topic-writer.ts'
 import { replyError } from './exchange.ts'
 import { isObject, type ParsedJson, withoutNulls } from './json.ts'
-import { checkFields, parseBody } from './queue-jobs.ts'
+import { checkFields, parseBody } from './json-body.ts'
 import { checkDeliverAt } from './record-json.ts'
 import { BODY_BYTES_MAX, replyWritten } from './record-writes.ts'
 import type { BodyExchange } from './request-body.ts'
 import { RequestEncoding, withCause } from './request-encoding.ts'
 import { requestTraceOf, withRequestTrace } from './request-trace.ts'
+import {
+  CONTENT,
+  DELAY,
+  described,
+  duration,
+  ENCODE,
+  json,
+  list,
+  object,
+  PLACEMENT,
+  type Route,
+  ref,
+  TRACE_HEADERS,
+  text,
+  writeResult,
+  WRITE_TOPIC,
+} from './route.ts'
 
 /** A job cannot set its timestamp, because the deduplication window is measured between timestamps. */
-const JOB_FIELDS = [
-  ...RECORD_FIELDS.filter((name) => !['timestamp', 'topic', 'offset'].includes(name)),
-  ...['dedupe', 'expires', 'after', 'ifDependencyFails'],
-]
+export const NEW_JOB = {
+  ...CONTENT,
+  partition: PLACEMENT.partition,
+  ...DELAY,
+  dedupe: described(text, "Jobs with the same value run once within the topic's jobs.dedupe.window.ms."),
+  expires: described(duration, 'The job fails unless it starts within this duration, or by this date. A number is a duration.'),
+  after: described({ ...list(text), maxItems: DEPENDENCIES_MAX }, 'The ids of the jobs that must complete first.'),
+  ifDependencyFails: { type: 'string', enum: ['fail', 'run'] },
+}
+
+const JOB_FIELDS = Object.keys(NEW_JOB)
 
 interface ParsedJob {
   readonly record: RecordInput
@@ -50,7 +75,20 @@ class InvalidJob extends Error {
   }
 }
 
-export async function addJobs(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
+export const ADD_JOBS: Route = {
+  method: 'POST',
+  path: '/queues/{topic}/add',
+  operationId: 'addJobs',
+  summary: 'Adds one job or a list of jobs. Responds with their ids when they are durable.',
+  permissions: WRITE_TOPIC,
+  query: ENCODE,
+  headers: TRACE_HEADERS,
+  request: json({ anyOf: [object({ group: text, jobs: list(ref('NewJob')) }), object({ group: text, ...NEW_JOB }, ['group'])] }),
+  response: json({ anyOf: [writeResult({ jobs: list(object({ id: text })) }), writeResult({ id: text })] }),
+  handle: addJobs,
+}
+
+async function addJobs(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
   context.access.check('write', 'topic', topic)
   let batch: Batch
   try {

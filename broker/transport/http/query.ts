@@ -1,28 +1,25 @@
 /** Parses and validates query strings. */
 import type http from 'node:http'
 import { invalidRequest } from '../../limits/request-checks.ts'
+import type { Fields } from './route.ts'
 
 /**
- * Returns the query parameters of a request. Throws `INVALID_REQUEST` for a parameter that is not in `known` or is repeated. Parameters in
- * `repeatable` are accepted but not returned: read them with `valuesOf`.
+ * Returns the query parameters of a request. Throws `INVALID_REQUEST` for a parameter that is not in `known` or is repeated. Lists are
+ * accepted but not returned: read them with `valuesOf`.
  */
-export function queryOf<Name extends string>(
-  request: http.IncomingMessage,
-  known: readonly Name[],
-  repeatable: readonly string[] = [],
-): Partial<Record<Name, string>> {
+export function queryOf<Name extends string>(request: http.IncomingMessage, known: Fields<Name>): Partial<Record<Name, string>> {
   const values: Partial<Record<Name, string>> = {}
-  for (const [name, value] of parametersOf(request)) {
-    if (repeatable.includes(name)) continue
-    const found = known.find((one) => one === name)
-    if (found === undefined) {
-      const expected = [...known, ...repeatable].join(', ')
-      throw invalidRequest(`unknown query parameter ${JSON.stringify(name.slice(0, 80))}, expected one of ${expected}`)
-    }
-    if (values[found] !== undefined) throw invalidRequest(`the query parameter ${name} is repeated`)
-    values[found] = value
+  for (const [name, value] of parametersOf(request) as Iterable<[Name, string]>) {
+    checkName('query parameter', name, Object.keys(known))
+    if (values[name] !== undefined) throw invalidRequest(`the query parameter ${name} is repeated`)
+    if (known[name].type !== 'array') values[name] = value
   }
   return values
+}
+
+export function checkName(kind: string, name: string, known: readonly string[]): void {
+  if (!known.includes(name))
+    throw invalidRequest(`unknown ${kind} ${JSON.stringify(name.slice(0, 80))}, expected one of ${known.join(', ')}`)
 }
 
 /** Returns all values of a repeatable query parameter. */
@@ -30,7 +27,7 @@ export function valuesOf(request: http.IncomingMessage, name: string): string[] 
   return parametersOf(request).getAll(name)
 }
 
-function parametersOf({ url = '' }: http.IncomingMessage): URLSearchParams {
+export function parametersOf({ url = '' }: http.IncomingMessage): URLSearchParams {
   return new URLSearchParams(url.split('?').slice(1).join('?'))
 }
 

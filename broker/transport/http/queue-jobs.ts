@@ -1,7 +1,7 @@
 /** `/queues/TOPIC/…`: leases and settles jobs. A receipt identifies one worker's lease on a job. */
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { Filter } from '../../../protocol/records/filter.ts'
-import { ORDERINGS, parseLimits, policyOf } from '../../../protocol/jobs/queue-policy.ts'
+import { CONCURRENCY_MAX, ORDERINGS, PER_KEY_MAX, parseLimits, policyOf } from '../../../protocol/jobs/queue-policy.ts'
 import { validJobHeaders } from '../../../protocol/jobs/job-headers.ts'
 import { formatJobId } from '../../../protocol/jobs/job-ids.ts'
 import { RESULT_BYTES_MAX } from '../../../protocol/jobs/job-results.ts'
@@ -15,30 +15,99 @@ import { blockedJobsError, byWorkerAndPartition, type Receipt, receiptsOf } from
 import type { Settlement, SettlementOutcome } from '../../queues/state/round.ts'
 import { decodeInOrder } from './decoded-records.ts'
 import { replyError, replyJson } from './exchange.ts'
-import { durationOf, isObject, type JsonObject, type ParsedJson, parseJsonWithSource, withoutNulls } from './json.ts'
+import { durationOf, isObject, type JsonObject, withoutNulls } from './json.ts'
 import { runLongRequest, throwIfRevoked } from './long-request.ts'
-import { checkNotInQuery } from './query.ts'
+import { bodyOf, type ParsedBody, parseBody, SMALL_BODY_BYTES_MAX } from './json-body.ts'
 import { decodeReceipts, encodeReceipt } from './receipts.ts'
 import { contentOf } from '../../../protocol/json/record-input.ts'
 import { replyRecords } from './record-output.ts'
 import { type Content, type PendingText, recordText, type Text } from './record-text.ts'
-import { type BodyExchange, contentType, unsupportedContentType } from './request-body.ts'
-
-const BODY_BYTES_MAX = 1024 * 1024
+import type { BodyExchange } from './request-body.ts'
+import { count, DECODE, described, duration, type Fields, flag, json, list, object, RESULT, type Route, ref, text, WORK } from './route.ts'
 
 /** JSON escapes can make a result six times as large. */
-const ACK_BODY_BYTES_MAX = BODY_BYTES_MAX + 6 * RESULT_BYTES_MAX
+const ACK_BODY_BYTES_MAX = SMALL_BODY_BYTES_MAX + 6 * RESULT_BYTES_MAX
 
 const RETRY_DELAY_DEFAULT = '10s'
-
-const RECEIVE_FIELDS = ['group', 'max', 'wait', 'lease', 'attempts', 'ordering', 'start', 'filter', 'limits', 'results', 'decode']
 
 /** Shorter than for other reads, because the leases are running. */
 const SCHEMA_WAIT_MS = 5000
 
-export type SettlementKind = 'ack' | 'retry' | 'reject' | 'extend' | 'progress'
+type SettlementKind = 'ack' | 'retry' | 'reject' | 'extend' | 'progress'
 
-export async function receive(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
+const RECEIVE_FIELDS = {
+  group: text,
+  max: { type: 'integer', minimum: 1, maximum: 1000, default: 1 },
+  wait: described(duration, 'How long to wait if no job is available, such as 20s. Default: 0.'),
+  lease: described(duration, 'The time until an unsettled job is redelivered. Default: 30s.'),
+  attempts: described(count, 'The number of attempts before a job is dead-lettered. Default: 5.'),
+  ordering: described(
+    { type: 'string', enum: ORDERINGS },
+    'key delivers the jobs of a key in order, and latest only the newest waiting one. Default: none.',
+  ),
+  filter: described({ oneOf: [text, { type: 'array', items: text }] }, 'The conditions that a record must match to become a job.'),
+  limits: object(
+    {
+      concurrency: described({ type: 'integer', minimum: 1, maximum: CONCURRENCY_MAX }, 'The number of jobs that run at a time.'),
+      perKey: described({ type: 'integer', minimum: 1, maximum: PER_KEY_MAX }, 'The number of jobs with one key that run at a time.'),
+      rate: described(text, 'The number of job starts per period across all workers, such as `10/s`.'),
+    },
+    [],
+  ),
+  start: described({ type: 'string', enum: ['earliest', 'latest'] }, 'Where a new group starts. Default: earliest.'),
+  results: flag('The worker reports results, so the queue also stores the outcomes of failed jobs.'),
+  decode: DECODE,
+}
+
+export const WORKER_ROUTES: readonly Route[] = [
+  {
+    method: 'POST',
+    path: '/queues/{topic}/receive',
+    operationId: 'receiveJobs',
+    summary: 'Leases jobs. No other worker of the group receives them until their leases end.',
+    permissions: WORK,
+    request: json(object(RECEIVE_FIELDS, ['group'])),
+    response: json(
+      object(
+        {
+          jobs: list(ref('ReceivedJob')),
+          warning: described(
+            { type: 'string' },
+            'Present if the workers of the group disagree on ordering, or if one may not read a dependency.',
+          ),
+        },
+        ['jobs'],
+      ),
+    ),
+    handle: receive,
+  },
+  settleRoute('ack', 'Acknowledges jobs, and stores the result of one.', RESULT),
+  settleRoute('retry', 'Returns jobs to the queue, to be redelivered after a delay.', {
+    after: described(duration, `The delay. Default: ${RETRY_DELAY_DEFAULT}.`),
+    rateLimited: flag('Pauses the whole queue for the delay, even if the lease has ended, and uses no attempt.'),
+    reason: text,
+    stack: text,
+  }),
+  settleRoute('reject', 'Dead-letters jobs without further attempts.', { reason: text, stack: text }),
+  settleRoute('extend', 'Extends the leases of jobs.', { lease: described(duration, 'The new duration, counted from now.') }, ['lease']),
+  settleRoute('progress', 'Reports the progress of a job.', { progress: described({}, 'Any JSON value of at most 4 KiB.') }, ['progress']),
+]
+
+function settleRoute(kind: SettlementKind, summary: string, options: Fields, required: readonly string[] = []): Route {
+  const fields = { receipt: text, receipts: list(text), ...options }
+  return {
+    method: 'POST',
+    path: `/queues/{topic}/${kind}`,
+    operationId: kind === 'progress' ? 'reportJobProgress' : `${kind}Jobs`,
+    summary,
+    permissions: WORK,
+    request: json(object(fields, required)),
+    response: json(object({ settled: count })),
+    handle: settle(kind, Object.keys(fields)),
+  }
+}
+
+async function receive(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
   const body = await bodyOf(exchange, RECEIVE_FIELDS)
   const { group, start = 'earliest' } = body
   if (typeof group !== 'string')
@@ -91,13 +160,9 @@ function textOf(worker: Worker, job: ReceivedJob, content: Content, decodingMs: 
 }
 
 /** Returns the route handler that acknowledges, retries or rejects jobs, or extends their leases, depending on `kind`. */
-export function settle(kind: SettlementKind) {
+function settle(kind: SettlementKind, known: readonly string[]) {
   return async (exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> => {
-    const parsed = await parseBody(
-      exchange,
-      ['receipt', 'receipts', ...OPTIONS[kind]],
-      kind === 'ack' ? ACK_BODY_BYTES_MAX : BODY_BYTES_MAX,
-    )
+    const parsed = await parseBody(exchange, known, kind === 'ack' ? ACK_BODY_BYTES_MAX : SMALL_BODY_BYTES_MAX)
     const body = withoutNulls(parsed.json)
     const outcome = outcomeOf(kind, parsed)
     if (body.receipt !== undefined && body.receipts !== undefined) throw invalidRequest('send either receipt or receipts, not both')
@@ -143,14 +208,6 @@ function indeterminateSettlement(): TidemarkError {
   return new TidemarkError('INVALID_RECORD_STATE', message, { outcome: 'indeterminate' })
 }
 
-const OPTIONS: Readonly<Record<SettlementKind, readonly string[]>> = {
-  ack: ['result', 'resultBase64'],
-  retry: ['after', 'reason', 'rateLimited', 'stack'],
-  reject: ['reason', 'stack'],
-  extend: ['lease'],
-  progress: ['progress'],
-}
-
 function outcomeOf(kind: SettlementKind, { json, source }: ParsedBody): SettlementOutcome {
   const body = withoutNulls(json)
   const { reason = '', stack = '' } = body
@@ -178,31 +235,6 @@ function outcomeOf(kind: SettlementKind, { json, source }: ParsedBody): Settleme
       return { kind: 'extend', leaseMs: durationOf(body.lease, 'lease') }
     }
   }
-}
-
-export interface ParsedBody extends ParsedJson {
-  readonly json: JsonObject
-}
-
-/** Reads a JSON object with only the `known` fields, and drops those that are null. */
-export async function bodyOf(exchange: BodyExchange, known: readonly string[]): Promise<JsonObject> {
-  return withoutNulls((await parseBody(exchange, known, BODY_BYTES_MAX)).json)
-}
-
-export async function parseBody(exchange: BodyExchange, known: readonly string[], bytesMax: number): Promise<ParsedBody> {
-  const { request } = exchange
-  checkNotInQuery(request, known)
-  if (contentType(request) !== 'application/json') throw unsupportedContentType(request)
-  const { json: body, source } = parseJsonWithSource(await exchange.body.read(bytesMax))
-  if (!isObject(body)) throw invalidRequest('the body must be a JSON object')
-  checkFields(body, known)
-  return { json: body, source }
-}
-
-export function checkFields(body: JsonObject, known: readonly string[]): void {
-  const unknown = Object.keys(body).find((name) => !known.includes(name))
-  if (unknown !== undefined)
-    throw invalidRequest(`unknown field ${JSON.stringify(unknown.slice(0, 80))}, expected one of ${known.join(', ')}`)
 }
 
 function countOf(body: JsonObject, name: string): number | undefined {

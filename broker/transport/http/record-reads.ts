@@ -19,6 +19,7 @@ import { flagOf, numberOf, queryOf, valuesOf } from './query.ts'
 import { ALL_PARTITIONS, resolveStart } from './read-position.ts'
 import { replyRecords } from './record-output.ts'
 import { type Content, characterStart, quotedRecordText, recordText, type Text } from './record-text.ts'
+import { count, DECODE, described, flag, json, list, object, type Route, ref, text, READ_TOPIC } from './route.ts'
 
 const LIMIT_DEFAULT = 100
 const LIMIT_MAX = 10_000
@@ -26,13 +27,64 @@ const LIMIT_MAX = 10_000
 /** The maximum of the `preview` parameter, in bytes. It equals the maximum size of a record. */
 const PREVIEW_MAX = 1024 ** 3
 
-export async function readRecords(exchange: Exchange, broker: Broker, caller: RequestContext, topic: string): Promise<void> {
+const QUERY = {
+  from: described(
+    text,
+    'earliest, latest, an offset, a time, offsets by partition such as 0:12,1:7, or a cursor from a response. Default: earliest, or latest for an event stream.',
+  ),
+  partition: described(text, 'One partition, several such as 0,2, or all, which includes partitions that are added later.'),
+  limit: { type: 'integer', minimum: 1, maximum: LIMIT_MAX, default: LIMIT_DEFAULT },
+  wait: described(text, 'How long to wait if no records are available, such as 20s.'),
+  filter: described(
+    { ...list(text), maxItems: 50 },
+    'Returns only matching records. Each condition is key=…, header.NAME=…, value=… or value.FIELD=…, where * matches any text. Conditions on the same field are combined with OR, and different fields with AND.',
+  ),
+  skipMalformed: flag('With a filter on fields, skip malformed values instead of failing at them.'),
+  scan: described(
+    { type: 'integer', minimum: 1, maximum: SCAN_RECORDS_MAX },
+    'With a filter, the maximum number of records to examine. Default: 100000. A long poll continues beyond it until a record matches.',
+  ),
+  uncommitted: described(
+    { type: 'boolean', default: false },
+    'Also returns the records of open and aborted transactions. By default, a read ends at the first open transaction and skips aborted records.',
+  ),
+  decode: DECODE,
+  preview: described(
+    count,
+    'Returns only this many bytes of each value, as text; valueBytes is the full size, or with decode that of the JSON text. By default values are complete, and JSON objects and arrays are embedded.',
+  ),
+}
+
+export const READ_RECORDS: Route = {
+  method: 'GET',
+  path: '/topics/{topic}/records',
+  operationId: 'readRecords',
+  summary:
+    'Reads a page of records, optionally with a long poll. `accept: text/event-stream` streams them as server-sent events, and `accept: application/octet-stream` returns the raw value of one record.',
+  permissions: READ_TOPIC,
+  query: QUERY,
+  headers: { 'last-event-id': described(text, 'The id of the last event received. The stream resumes after it.') },
+  // The event stream is not listed, because generated clients could not distinguish it from the JSON response.
+  response: json(
+    object(
+      {
+        records: list(ref('StoredRecord')),
+        next: described(text, 'The URL of the next page.'),
+        hasMore: flag('Present with a filter. False if the read has reached the end of every partition.'),
+        undecodable: described(
+          { type: 'integer' },
+          'The number of records that the filter skipped because it cannot decode their values, if any.',
+        ),
+      },
+      ['records', 'next'],
+    ),
+  ),
+  handle: readRecords,
+}
+
+async function readRecords(exchange: Exchange, broker: Broker, caller: RequestContext, topic: string): Promise<void> {
   const { request, response } = exchange
-  const params = queryOf(
-    request,
-    ['partition', 'from', 'limit', 'wait', 'preview', 'uncommitted', 'scan', 'decode', 'skipMalformed'],
-    ['filter'],
-  )
+  const params = queryOf(request, QUERY)
   let undecodableCount = 0
   const decoding = { access: caller.access, waitMs: READ_SCHEMA_WAIT_MS }
   const { conditions } = Filter.from(valuesOf(request, 'filter'))

@@ -16,6 +16,7 @@ import { type BodyExchange, contentType, type LineLimits, unsupportedContentType
 import { RequestEncoding, withCause } from './request-encoding.ts'
 import { type RequestTrace, requestTraceOf, withRequestTrace } from './request-trace.ts'
 import { errorBody } from './status.ts'
+import { count, described, ENCODE, json, list, object, type Route, ref, TRACE_HEADERS, text, writeResult, WRITE_TOPIC } from './route.ts'
 
 /** The limit for a JSON body, and for each line of an NDJSON upload. */
 export const BODY_BYTES_MAX = 16 * 1024 * 1024
@@ -48,7 +49,39 @@ interface ValidRecords<Item> {
   readonly refusal?: TidemarkError | undefined
 }
 
-export async function writeRecords(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
+export const WRITE_RECORDS: Route = {
+  method: 'POST',
+  path: '/topics/{topic}/records',
+  operationId: 'writeRecords',
+  summary: 'Writes one record, a list of records, or an NDJSON stream of records. Responds when they are durable.',
+  permissions: WRITE_TOPIC,
+  query: ENCODE,
+  headers: { 'if-match': described(text, 'Writes only if this is the end offset of the partition.'), ...TRACE_HEADERS },
+  request: {
+    'application/json': { anyOf: [object({ records: list(ref('NewRecord')) }), ref('NewRecord')] },
+    'application/x-ndjson': ref('NewRecord'),
+  },
+  response: json({
+    anyOf: [
+      writeResult({ records: list(ref('WrittenRecord')) }),
+      ref('WrittenRecord'),
+      writeResult({
+        written: count,
+        partitions: list(
+          object({
+            partition: count,
+            records: count,
+            firstOffset: count,
+            lastOffset: count,
+          }),
+        ),
+      }),
+    ],
+  }),
+  handle: writeRecords,
+}
+
+async function writeRecords(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
   checkNotInQuery(exchange.request, RECORD_FIELDS)
   const { request } = exchange
   const type = contentType(request)

@@ -10,16 +10,18 @@ import { acknowledgeStep, type Receipt } from '../../queues/operations/receipts.
 import { type NewRecord, TopicWriter, type WrittenRecord } from '../../records/topic-writer.ts'
 import { writeAtomically, writeStep } from '../../transactions/operations/atomic-write.ts'
 import { replyError, replyJson } from './exchange.ts'
-import { isObject, type ParsedJson, parseJsonWithSource, withoutNulls } from './json.ts'
+import { isObject, type ParsedJson, withoutNulls } from './json.ts'
+import { parseBody } from './json-body.ts'
 import { checkNotInQuery } from './query.ts'
 import { decodeReceipts } from './receipts.ts'
 import { recordListOf, recordOf } from './record-json.ts'
 import { BODY_BYTES_MAX, checkedRecords } from './record-writes.ts'
-import { type BodyExchange, contentType, unsupportedContentType } from './request-body.ts'
+import type { BodyExchange } from './request-body.ts'
 import { RequestEncoding } from './request-encoding.ts'
 import { type RequestTrace, requestTraceOf } from './request-trace.ts'
+import { count, ENCODE, json, list, object, type Route, ref, TRACE_HEADERS, text, writeResult, WRITE_TOPIC } from './route.ts'
 
-const FIELDS = ['records', 'receipts']
+const FIELDS = { records: list(ref('TransactionRecord')), receipts: list(text) }
 
 /** The records of one topic. */
 interface TopicRecords {
@@ -32,7 +34,25 @@ interface TopicRecords {
   readonly indexes: number[]
 }
 
-export async function transact(exchange: BodyExchange, broker: Broker, context: RequestContext): Promise<void> {
+export const TRANSACT: Route = {
+  method: 'POST',
+  path: '/transactions',
+  operationId: 'commitTransaction',
+  summary: 'Writes records to any topics and acknowledges jobs, atomically. Responds when the transaction has committed.',
+  permissions: WRITE_TOPIC,
+  query: ENCODE,
+  headers: TRACE_HEADERS,
+  request: json(object(FIELDS, [])),
+  response: json(
+    writeResult({
+      records: list(object({ topic: text, partition: count, offset: count })),
+      settled: count,
+    }),
+  ),
+  handle: transact,
+}
+
+async function transact(exchange: BodyExchange, broker: Broker, context: RequestContext): Promise<void> {
   const request = new TransactionRequest(context, broker)
   try {
     const encoding = new RequestEncoding(exchange, broker, context.access)
@@ -61,14 +81,10 @@ class TransactionRequest {
   }
 
   /** Reads, parses and authorizes the whole request before anything is written. */
-  async read({ request, body }: BodyExchange): Promise<void> {
-    checkNotInQuery(request, [...FIELDS, ...RECORD_FIELDS])
-    if (contentType(request) !== 'application/json') throw unsupportedContentType(request)
-    const parsed = parseJsonWithSource(await body.read(BODY_BYTES_MAX))
-    if (!isObject(parsed.json)) throw invalidRequest('the body must be a JSON object')
+  async read(exchange: BodyExchange): Promise<void> {
+    checkNotInQuery(exchange.request, RECORD_FIELDS)
+    const parsed = await parseBody(exchange, Object.keys(FIELDS), BODY_BYTES_MAX)
     const fields = withoutNulls(parsed.json)
-    const unknown = Object.keys(fields).find((name) => !FIELDS.includes(name))
-    if (unknown !== undefined) throw invalidRequest(`unknown field ${JSON.stringify(unknown.slice(0, 80))}, expected records or receipts`)
     if (Object.keys(fields).length === 0)
       throw invalidRequest('records or receipts is required, as in {"records": [{"topic": "orders", "value": 1}]}')
     this.#receipts = decodeReceipts(fields.receipts ?? [])

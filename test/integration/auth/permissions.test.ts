@@ -1,10 +1,10 @@
 /** No call bypasses authorization (threat S06 in README.md). */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { GRPC_PERMISSIONS } from '../../../broker/api/methods.ts'
-import { ROUTES } from '../../../broker/transport/http/api.ts'
+import { ROUTES } from '../../../broker/transport/http/routes.ts'
 import { APIS } from '../../../broker/transport/kafka/apis.ts'
 import { CLUSTER_NAME } from '../../../broker/access/access.ts'
-import { HTTP_PERMISSIONS, KAFKA_PERMISSIONS, type RequiredPermission } from '../../../broker/access/required-permissions.ts'
+import { KAFKA_PERMISSIONS, type RequiredPermission } from '../../../broker/access/required-permissions.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import * as access from '../../../protocol/gen/tidemark/v1/access.ts'
 import * as amqp from '../../../protocol/gen/tidemark/v1/amqp.ts'
@@ -53,7 +53,6 @@ it('S06 every gRPC call, Kafka API and HTTP route declares its required permissi
     .filter((call) => call !== 'Access/Authenticate')
   expect(Object.keys(GRPC_PERMISSIONS).sort()).toEqual(calls.sort())
   expect(Object.keys(KAFKA_PERMISSIONS).sort()).toEqual(APIS.map(({ name }) => name).sort())
-  expect(Object.keys(HTTP_PERMISSIONS).sort()).toEqual(ROUTES.map(({ method, path }) => `${method} ${path}`).sort())
 })
 
 const SERVICES: Readonly<Record<string, object>> = {
@@ -318,8 +317,7 @@ describe('S06 a call', () => {
     },
   )
 
-  it.each(Object.entries(HTTP_PERMISSIONS))('%s requires each of its permissions, and no others', async (route, permissions) => {
-    const [method = '', path = ''] = route.split(' ')
+  it.each(ROUTES)('$method $path requires each of its permissions, and no others', async ({ method, path, permissions }) => {
     const topic = `http-${method}-${path.split('/').at(-1)}`
     const group = `group-${topic}`
     await asAdmin('Cluster/CreateTopics', { topics: [{ name: topic, partitions: 1 }] })

@@ -2,7 +2,7 @@
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import { describe, expect, it } from 'vitest'
 import { GRPC_PERMISSIONS } from '../../../broker/api/methods.ts'
-import { ROUTES } from '../../../broker/transport/http/api.ts'
+import { ROUTES } from '../../../broker/transport/http/routes.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 import { call, post } from './http-support.ts'
 
