@@ -1,15 +1,12 @@
 /** Lists the consumer groups of all coordinators, for example to find out whether a topic has any. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { ListGroupsResponse } from '../../protocol/gen/tidemark/v1/groups.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/naming/internal-topics.ts'
-import type { PartitionServices } from '../partitions/services.ts'
-import { nodeContext } from '../records/node-context.ts'
+import type { Sent } from '../records/method.ts'
 import { type Router, THIS_NODE } from '../records/router.ts'
-import { type GroupsDeps, type GroupTopics, listGroups, type RemoteGroups } from './operations/groups.ts'
+import type { GroupsDeps } from './operations/groups.ts'
 
-export type TopicGroupsDeps = {
-  readonly router: Router<RemoteGroups>
-} & Pick<PartitionServices, 'connectionBudget'> &
-  GroupsDeps
+export type TopicGroupsDeps = GroupsDeps & { readonly router: Router }
 
 const TIMEOUT_MS = 5000
 
@@ -27,19 +24,12 @@ export async function hasConsumerGroups(broker: TopicGroupsDeps, topic: string):
 }
 
 /** Returns one list per coordinator node. Groups can be missing during a failover. */
-export function listOnCoordinators(broker: TopicGroupsDeps): Promise<GroupTopics[]> {
-  const leaders = new Set(broker.view.image.topics.get(CONSUMER_OFFSETS_TOPIC)?.partitions.map(({ leader }) => leader))
-  return Promise.all([...leaders].map((nodeId) => listOn(broker, nodeId)))
-}
-
-async function listOn(broker: TopicGroupsDeps, nodeId: number): Promise<GroupTopics> {
-  if (nodeId < 0) throw unavailable()
-  return broker.router.toNode<GroupTopics>(THIS_NODE, nodeId, {
-    kind: 'read',
-    timeoutMs: TIMEOUT_MS,
-    local: () => listGroups(nodeContext(broker, 'group listing'), broker, []),
-    remote: (node) => node.listGroups(),
+export function listOnCoordinators({ router }: TopicGroupsDeps): Promise<Sent<ListGroupsResponse>[]> {
+  const lists = router.leadersOf(CONSUMER_OFFSETS_TOPIC).map(async (nodeId) => {
+    if (nodeId < 0) throw unavailable()
+    return router.callNode(THIS_NODE, nodeId, 'Groups/ListGroups', { states: [] }, { timeoutMs: TIMEOUT_MS })
   })
+  return Promise.all(lists)
 }
 
 function unavailable(): TidemarkError {

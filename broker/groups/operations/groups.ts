@@ -1,6 +1,9 @@
 /** Group operations other than heartbeats: finding coordinators, committing and fetching offsets, listing, and deletion. */
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import * as wire from '../../../protocol/gen/tidemark/v1/groups.ts'
+import { toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
+import type { TopicPartition } from '../../../protocol/naming/ids.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/naming/names.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
@@ -13,6 +16,7 @@ import { checkCount } from '../../limits/request-checks.ts'
 import type { LogPosition } from '../../records/log-position.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import { lookUpPositions } from '../../records/log-positions.ts'
+import type { Sent } from '../../records/method.ts'
 import { addressedFor } from '../../topics/operations/topics.ts'
 import { GROUP_DELETION, OFFSET_DELETION } from '../audit-changes.ts'
 import { groupConfigOf } from '../group-config.ts'
@@ -31,7 +35,15 @@ import {
   type OffsetsContext,
   type PartitionCommit,
 } from '../offsets.ts'
-import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../partition-keys.ts'
+import {
+  decodeOptionalTopicId,
+  decodeTopicId,
+  encodeTopicId,
+  type PartitionKey,
+  partitionKey,
+  partitionOf,
+  topicIdOf,
+} from '../partition-keys.ts'
 import { dropPendingOffsets, hasPendingOffset, unstableOffsetError } from '../pending-offsets.ts'
 import { readersOf } from '../readers.ts'
 import { checkNotRouteGroup } from '../route-groups.ts'
@@ -41,26 +53,13 @@ import type { HeartbeatDeps } from './heartbeat.ts'
 
 export type GroupsDeps = HeartbeatDeps & LogPositionsDeps
 
-/** The group operations of another node. */
-export interface RemoteGroups {
-  fetchOffsets(request: FetchOffsetsRequest): Promise<CommittedOffsets>
-  listGroups(): Promise<GroupTopics>
-}
-
-export type GroupTopics = Pick<GroupList, 'loadingPartitions'> & { readonly groups: readonly Pick<GroupSummary, 'group' | 'topics'>[] }
-
 export const GROUPS_PER_REQUEST_MAX = 1000
 export const PARTITIONS_PER_REQUEST_MAX = 10_000
 
 /** How long a request waits for pending offsets to be committed or aborted. */
 const PENDING_WAIT_MS = 1000
 
-export interface GroupCoordinator {
-  readonly group: string
-  readonly error: TidemarkError | undefined
-  /** The coordinator node, or undefined on error. `partition` is the group's partition of `__consumer_offsets`. */
-  readonly node: { readonly partition: number; readonly nodeId: number; readonly host: string; readonly port: number } | undefined
-}
+const NO_OFFSET = { offset: undefined, leaderEpochPlusOne: 0, metadata: '', commitTimeMs: 0 }
 
 /** An offset commit in which `earliest` and `latest` have not been resolved to log offsets yet. */
 export interface UnresolvedCommit extends Omit<PartitionCommit, 'offset'> {
@@ -78,125 +77,61 @@ export interface CommitOffsetsRequest {
   readonly mayGoBack: boolean
 }
 
-/**
- * A partition whose committed offset is requested. `assignedEpoch` is the epoch in which the partition was assigned to the requesting
- * member.
- */
-export type OffsetQuery = NamedPartition & { readonly assignedEpoch: number }
-
-export interface FetchOffsetsRequest {
-  readonly group: string
-  /** The id of the requesting member, if a member is looking up the offsets to start from. Undefined for other callers. */
-  readonly memberId: string | undefined
-  /** The member epoch of a Kafka consumer. */
+/** The fields that only Kafka's OffsetFetch has. */
+interface KafkaFetchOptions {
+  /** The member epoch of a consumer. If it is set, `memberId` must name a member even if it is empty. */
   readonly memberEpoch?: number | undefined
-  /** The partitions to look up. An empty list selects every partition with a committed offset. */
-  readonly partitions: readonly OffsetQuery[]
-  /** Kafka's `require_stable`: a partition that has a pending offset gets `UNSTABLE_OFFSET_COMMIT` instead of its committed offset. */
-  readonly requireStable?: boolean | undefined
+  /** A partition that has a pending offset gets `UNSTABLE_OFFSET_COMMIT` instead of its committed offset. */
+  readonly requireStable?: boolean
 }
 
 export type CommittedOffset = Pick<StoredOffset, 'offset' | 'leaderEpoch' | 'metadata' | 'commitTimeMs'>
 
-export interface FetchOffsetsResult {
-  readonly topic: string
-  /** The topic id. Undefined if the partition has an error and the request had no topic id. */
-  readonly topicId: string | undefined
-  readonly partition: number
-  readonly error: TidemarkError | undefined
-  /** The committed offset, or undefined if the partition has none. */
-  readonly committed: CommittedOffset | undefined
-}
+/** The state of a group in more detail than `GroupState`: `joining` and `syncing` are the rebalance phases of the classic protocol. */
+export type GroupPhase = 'empty' | 'stable' | 'reconciling' | 'joining' | 'syncing'
 
-export interface CommittedOffsets {
-  readonly partitions: readonly FetchOffsetsResult[]
-  /** The group's current version. A later request can pass it as `asOfVersion` to fail if the group has changed in between. */
-  readonly version: number | undefined
-}
-
-/**
- * `stable`: every member owns its target assignment. `reconciling`: a rebalance is in progress. `joining` and `syncing` are the rebalance
- * phases of the classic protocol.
- */
-export type GroupStateName = 'empty' | 'stable' | 'reconciling' | 'joining' | 'syncing'
-
-export interface GroupSummary {
-  readonly group: string
-  readonly state: GroupStateName
+/** The fields of a group that only the Kafka protocol reports. */
+export interface KafkaGroupFields {
+  readonly phase: GroupPhase
   readonly type: GroupType
   /** The protocol type of a classic group. Undefined if the group has no classic members. */
   readonly protocolType: string | undefined
-  readonly memberCount: number
-  readonly offsetCount: number
-  readonly idleMemberCount: number
-  /** The names of the topics that the group subscribes to or has offsets for. */
-  readonly topics: readonly string[]
-  readonly isPaused: boolean
 }
 
-export interface GroupList {
-  readonly groups: readonly GroupSummary[]
-  /** Partitions of `__consumer_offsets` that this node is still loading. Their groups are missing from `groups`. */
-  readonly loadingPartitions: readonly number[]
-}
+type GroupSummary = wire.GroupSummary & KafkaGroupFields
 
 export interface GroupResult {
   readonly group: string
   readonly error: TidemarkError | undefined
 }
 
-export interface TopicSelection {
-  readonly topic: string
-  /** The partition numbers. An empty list selects all partitions of the topic. */
-  readonly partitions: readonly number[]
-}
-
-export interface DeleteOffsetsRequest {
-  readonly group: string
-  readonly topics: readonly TopicSelection[]
-  /** If set, the request fails when the group has changed since this version. */
-  readonly asOfVersion?: number | undefined
-}
-
-export interface DeletedOffset {
-  readonly topic: string
-  /** The partition number. Undefined if the result applies to the whole topic. */
-  readonly partition: number | undefined
-  readonly error: TidemarkError | undefined
-  /** The committed offset before the deletion, if any. */
-  readonly offset: number | undefined
-}
-
 /** Finds the coordinator node of each group. Returns one result per group, in request order. */
 export async function findCoordinators(
   context: RequestContext,
   broker: GroupsDeps,
-  groups: readonly string[],
-): Promise<GroupCoordinator[]> {
+  { groups }: Sent<wire.FindCoordinatorsRequest>,
+): Promise<wire.FindCoordinatorsResponse> {
   broker.checkServing()
   checkCount('groups', groups.length, GROUPS_PER_REQUEST_MAX)
   await broker.groups.topic.ensure()
   const describe = addressedFor(broker, context)
-  return groups.map((group) => {
+  const coordinators = groups.map((group) => {
     try {
       context.access.check('describe', 'group', group)
       validateGroupId(group)
       const keyPartition = broker.groups.topic.partitionOf(group)
       const node = keyPartition && broker.view.image.nodes.get(keyPartition.metadata.leader)
-      if (keyPartition === undefined || node === undefined)
-        throw new TidemarkError(
-          'COORDINATOR_NOT_AVAILABLE',
-          `partition ${keyPartition?.number} of ${CONSUMER_OFFSETS_TOPIC} has no leader`,
-          {
-            retryAfterMs: 50,
-          },
-        )
+      if (keyPartition === undefined || node === undefined) {
+        const message = `partition ${keyPartition?.number} of ${CONSUMER_OFFSETS_TOPIC} has no leader`
+        throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', message, { retryAfterMs: 50 })
+      }
       const { nodeId, host, port } = describe(node)
-      return { group, error: undefined, node: { partition: keyPartition.number, nodeId, host, port } }
+      return { group, error: undefined, partition: keyPartition.number, nodeId, host, port }
     } catch (error) {
-      return { group, error: TidemarkError.from(error), node: undefined }
+      return { group, error: toErrorDetail(TidemarkError.from(error)), partition: -1, nodeId: -1, host: '', port: 0 }
     }
   })
+  return { coordinators }
 }
 
 /** Commits offsets for a group. Returns one result per partition, in request order. */
@@ -320,39 +255,40 @@ export async function resolveOffsets(broker: GroupsDeps, commits: readonly Unres
  * partition.
  *
  * A member of the client library must not start before a pending offset. Its request waits briefly for the transaction to end, and then
- * fails as a whole, because older libraries do not retry the error of a single partition.
+ * fails as a whole, because the library does not retry the error of a single partition.
  */
 export async function fetchOffsets(
   { access }: RequestContext,
   broker: GroupsDeps,
-  { group, memberId, memberEpoch, partitions, requireStable = false }: FetchOffsetsRequest,
-): Promise<CommittedOffsets> {
+  { group, memberId, memberEpoch, partitions: requested, requireStable = false }: wire.FetchOffsetsRequest & KafkaFetchOptions,
+): Promise<wire.FetchOffsetsResponse> {
   broker.checkServing()
   access.check('describe', 'group', group)
   validateGroupId(group)
-  checkCount('partitions', partitions.length, PARTITIONS_PER_REQUEST_MAX)
+  checkCount('partitions', requested.length, PARTITIONS_PER_REQUEST_MAX)
+  const partitions = requested.map((one) => ({ ...one, topicId: decodeOptionalTopicId(one.topicId) }))
   await refreshMetadataFor(broker, access, 'describe', partitions)
   const shard = await broker.groups.shardOf(group)
-  const isKafka = memberEpoch !== undefined
-  const read = (state: GroupState, member: Member | undefined): FetchOffsetsResult[] => {
+  const isNativeMember = memberEpoch === undefined && memberId !== ''
+  const read = (state: GroupState, member: Member | undefined): wire.CommittedOffset[] => {
     const { topics } = broker.groups
     return partitions.length === 0
       ? allOffsets(state, topics).filter(({ topic }) => access.allows('describe', 'topic', topic))
       : partitions.map((selected) => fetchOneOffset(state, selected, member, topics, access))
   }
-  if (!isKafka && memberId !== undefined) {
+  if (isNativeMember) {
     await waitForPendingOffsets(broker, shard.entities.get(group), ({ state }) =>
       read(state, state.members.get(memberId)).some((result) => isUnstable(state, result)),
     )
   }
   return shard.change(group, ({ state, type, changedOffset }) => {
-    if (isKafka && type === 'consumer') checkEpoch(memberOf(state, memberId), memberEpoch)
-    const member = isKafka ? undefined : memberOf(state, memberId)
+    if (memberEpoch !== undefined && type === 'consumer') checkEpoch(memberOf(state, memberId), memberEpoch)
+    const member = isNativeMember ? memberOf(state, memberId) : undefined
     const results = read(state, member).map((result) => {
       if ((member === undefined && !requireStable) || !isUnstable(state, result)) return result
       const error = unstableOffsetError(group, result.topic, result.partition)
       if (member !== undefined) throw error
-      return { ...result, error, committed: undefined }
+      return { ...result, ...NO_OFFSET, error: toErrorDetail(error) }
     })
     return { records: [], respond: () => ({ partitions: results, version: changedOffset }) }
   })
@@ -370,12 +306,16 @@ export async function waitForPendingOffsets(
     await waitAtMost(timers, Math.ceil(deadlineMs - clock.monotonic()), live.whenPendingChanges())
 }
 
-function isUnstable(state: GroupState, { topicId, partition, error }: FetchOffsetsResult): boolean {
-  return state.pending.size > 0 && error === undefined && hasPendingOffset(state, partitionKey(topicId as string, partition))
+function isUnstable(state: GroupState, { topicId, partition, error }: wire.CommittedOffset): boolean {
+  return state.pending.size > 0 && error === undefined && hasPendingOffset(state, partitionKey(decodeTopicId(topicId), partition))
 }
 
 /** Lists the groups that this node coordinates, sorted by id. An empty `states` matches all groups, and an unknown state matches none. */
-export async function listGroups({ access }: RequestContext, broker: GroupsDeps, states: readonly string[]): Promise<GroupList> {
+export async function listGroups(
+  { access }: RequestContext,
+  broker: GroupsDeps,
+  { states }: wire.ListGroupsRequest,
+): Promise<{ groups: GroupSummary[]; loadingPartitions: number[] }> {
   broker.checkServing()
   // The caller may have learned before this node that it has become a coordinator.
   await broker.catchUp.sync()
@@ -434,8 +374,8 @@ export const deleteOffsets = audited(deleteSelectedOffsets, OFFSET_DELETION)
 async function deleteSelectedOffsets(
   context: RequestContext,
   broker: GroupsDeps,
-  { group, topics: selection, asOfVersion }: DeleteOffsetsRequest,
-): Promise<DeletedOffset[]> {
+  { group, topics: selection, asOfVersion }: wire.DeleteOffsetsRequest,
+): Promise<wire.DeleteOffsetsResponse> {
   const { access } = context
   broker.checkServing()
   access.check('delete', 'group', group)
@@ -448,21 +388,21 @@ async function deleteSelectedOffsets(
     checkKnown(live, group)
     const { state } = live
     const { topics } = broker.groups
-    const results: DeletedOffset[] = []
+    const results: wire.DeletedOffset[] = []
     const deleted = new Set<PartitionKey>()
     const records = selection.flatMap((selected) => {
       const { topic } = selected
       const denial = access.refusal('read', 'topic', topic)
       if (denial !== undefined) {
-        results.push({ topic, partition: undefined, error: denial, offset: undefined })
+        results.push({ topic, partition: -1, error: toErrorDetail(denial), offset: 0 })
         return []
       }
       const offsets = selectedOffsets(state, selected, topics)
       if (offsets.length === 0 && topics.byName(topic) === undefined) {
         const error = new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
-        results.push({ topic, partition: undefined, error, offset: undefined })
+        results.push({ topic, partition: -1, error: toErrorDetail(error), offset: 0 })
       }
-      return offsets.flatMap(({ key, offset }) => {
+      return offsets.flatMap(({ key, offset = 0 }) => {
         const partition = partitionOf(key)
         try {
           const record = deleteOffset(state, key, topics)
@@ -470,12 +410,12 @@ async function deleteSelectedOffsets(
           results.push({ topic, partition, error: undefined, offset })
           return [record]
         } catch (error) {
-          results.push({ topic, partition, error: TidemarkError.from(error), offset })
+          results.push({ topic, partition, error: toErrorDetail(TidemarkError.from(error)), offset })
           return []
         }
       })
     })
-    return { records: [...records, ...dropPendingOffsets(state, (key) => deleted.has(key))], respond: () => results }
+    return { records: [...records, ...dropPendingOffsets(state, (key) => deleted.has(key))], respond: () => ({ partitions: results }) }
   })
 }
 
@@ -484,25 +424,37 @@ export function checkKnown<Known extends { readonly isGone: boolean }>(known: Kn
   if (known === undefined || known.isGone) throw new TidemarkError('GROUP_ID_NOT_FOUND', `no group named ${JSON.stringify(group)}`)
 }
 
-export function stateNameOf({ state: { members }, classic }: LiveGroup): GroupStateName {
+/** The state of a group, for both protocols. */
+export function statusOf(live: LiveGroup): KafkaGroupFields & Pick<wire.GroupSummary, 'state'> {
+  const { type, classic } = live
+  const phase = phaseOf(live)
+  const state = phase === 'empty' ? wire.GroupState.EMPTY : phase === 'stable' ? wire.GroupState.STABLE : wire.GroupState.RECONCILING
+  return { state, phase, type, protocolType: classic.members.size === 0 ? undefined : classic.state.protocolType }
+}
+
+function phaseOf({ state: { members }, classic }: LiveGroup): GroupPhase {
   if (members.size === 0) return classic.state.phase
   const isSettled = [...members.values()].every((member) => pendingOf(member).length === 0 && member.held.size === member.target.size)
   return isSettled ? 'stable' : 'reconciling'
 }
 
-function allOffsets(state: GroupState, topics: TopicView): FetchOffsetsResult[] {
+function allOffsets(state: GroupState, topics: TopicView): wire.CommittedOffset[] {
   return liveOffsets(state, topics)
     .map(([key, stored]) => offsetResult(topics.byId(topicIdOf(key))?.name ?? stored.topic, key, stored))
-    .sort((a, b) => (a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1))
+    .sort(byTopicAndPartition)
+}
+
+export function byTopicAndPartition(a: TopicPartition, b: TopicPartition): number {
+  return a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1
 }
 
 function fetchOneOffset(
   state: GroupState,
-  selected: OffsetQuery,
+  selected: NamedPartition & { readonly assignedEpoch: number },
   member: Member | undefined,
   topics: TopicView,
   access: Access,
-): FetchOffsetsResult {
+): wire.CommittedOffset {
   try {
     const denial = topicAuthorizationError(access, 'describe', selected, topics)
     if (denial !== undefined) throw denial
@@ -510,17 +462,27 @@ function fetchOneOffset(
     return offsetResult(topic, key, stored)
   } catch (error) {
     const { topic, topicId, partition } = selected
-    return { topic, topicId, partition, error: TidemarkError.from(error), committed: undefined }
+    return { ...NO_OFFSET, topic, topicId: encodeTopicId(topicId), partition, error: toErrorDetail(TidemarkError.from(error)) }
   }
 }
 
-function offsetResult(topic: string, key: PartitionKey, committed: StoredOffset | undefined): FetchOffsetsResult {
-  return { topic, topicId: topicIdOf(key), partition: partitionOf(key), error: undefined, committed }
+function offsetResult(topic: string, key: PartitionKey, stored: StoredOffset | undefined): wire.CommittedOffset {
+  const { offset, leaderEpoch = -1, metadata = '', commitTimeMs = 0 } = stored ?? {}
+  const topicId = encodeTopicId(topicIdOf(key))
+  return {
+    topic,
+    topicId,
+    partition: partitionOf(key),
+    error: undefined,
+    offset,
+    leaderEpochPlusOne: leaderEpoch + 1,
+    metadata,
+    commitTimeMs,
+  }
 }
 
-/** Returns the member with this id, or undefined if no id is given. Throws `UNKNOWN_MEMBER_ID` if the member is not in the group. */
-function memberOf({ group, members }: GroupState, memberId: string | undefined): Member | undefined {
-  if (memberId === undefined) return undefined
+/** Throws `UNKNOWN_MEMBER_ID` if the member is not in the group. */
+function memberOf({ group, members }: GroupState, memberId: string): Member {
   const member = members.get(memberId)
   if (member === undefined) throw unknownMember(group, memberId)
   return member
@@ -530,8 +492,8 @@ function memberOf({ group, members }: GroupState, memberId: string | undefined):
  * Throws `STALE_MEMBER_EPOCH` if the request's epoch is not the member's. Either the member is out of date, or this coordinator has been
  * deposed and may lack the latest commits.
  */
-function checkEpoch(member: Member | undefined, memberEpoch: number): void {
-  if (member === undefined || member.epoch === memberEpoch) return
+function checkEpoch(member: Member, memberEpoch: number): void {
+  if (member.epoch === memberEpoch) return
   throw new TidemarkError('STALE_MEMBER_EPOCH', `member ${member.memberId} is at epoch ${member.epoch}, not ${memberEpoch}`)
 }
 
@@ -544,9 +506,7 @@ function summaryOf(live: LiveGroup, topics: TopicView, image: MetadataImage, isV
     .filter(isVisible)
   return {
     group: state.group,
-    state: stateNameOf(live),
-    type: live.type,
-    protocolType: classic.members.size === 0 ? undefined : classic.state.protocolType,
+    ...statusOf(live),
     memberCount: state.members.size + classic.members.size,
     offsetCount: committed.length,
     idleMemberCount:
@@ -554,14 +514,14 @@ function summaryOf(live: LiveGroup, topics: TopicView, image: MetadataImage, isV
         ? [...state.members.values()].filter(({ target }) => target.size === 0).length
         : readers.filter((reader) => reader.topics !== undefined && reader.held.length === 0).length,
     topics: [...new Set([...read.filter(isVisible), ...committed])].sort(),
-    isPaused: groupConfigOf(image, state.group).paused,
+    paused: groupConfigOf(image, state.group).paused,
   }
 }
 
 /** Returns the selected partitions that have a committed or pending offset, even if the topic was deleted. `offset` is the committed one. */
 function selectedOffsets(
   state: GroupState,
-  { topic, partitions }: TopicSelection,
+  { topic, partitions }: wire.TopicSelection,
   topics: TopicView,
 ): { readonly key: PartitionKey; readonly offset: number | undefined }[] {
   const topicId = topics.byName(topic)?.topicId

@@ -1,11 +1,12 @@
 /** Validates a heartbeat request and fills in the node's defaults. The field parsers are shared with Kafka's heartbeats. */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { HeartbeatIntent, type HeartbeatRequest } from '../../../protocol/gen/tidemark/v1/groups.ts'
 import { TOPIC_NAME_MAX_LENGTH } from '../../../protocol/naming/names.ts'
 import type { GroupSettings } from '../../config/node-config.ts'
 import { checkLength } from '../../limits/request-checks.ts'
 import { ASSIGNOR_NAMES, type AssignorName } from '../assignor.ts'
 import type { Heartbeat } from '../member-changes.ts'
-import { type PartitionKey, partitionKey } from '../partition-keys.ts'
+import { decodeTopicId, type PartitionKey, partitionKey } from '../partition-keys.ts'
 
 export const MEMBER_ID_LENGTH_MAX = 64
 export const CLIENT_ID_LENGTH_MAX = 255
@@ -13,34 +14,21 @@ const TOPICS_MAX = 1000
 /** The maximum number of owned partitions in one heartbeat: the partition count of the largest supported cluster. */
 const OWNED_MAX = 100_000
 
-export interface HeartbeatRequest {
-  readonly group: string
-  readonly memberId: string
-  /** The member epoch, or 0 to join the group. */
-  readonly memberEpoch: number
-  readonly intent: Heartbeat['intent']
-  /** The instance id of a static member. Undefined for a dynamic member. */
-  readonly instanceId: string | undefined
-  readonly clientId: string | undefined
-  readonly topics: readonly string[]
-  readonly topicPattern: string | undefined
-  /** The assignor that the member requests. Defaults to `uniform`. */
-  readonly assignor: string | undefined
-  /** The requested session timeout. Undefined selects the node's default. */
-  readonly sessionTimeoutMs: number | undefined
-  readonly rebalanceTimeoutMs: number | undefined
-  /** The partitions that the member currently owns. */
-  readonly owned: readonly { readonly topicId: string; readonly partitions: readonly number[] }[]
-  /** How long the heartbeat may be parked until something changes for the member. 0 responds immediately. */
-  readonly maxWaitMs: number
-  /** Whether the group was paused according to the member's last heartbeat response. Undefined if the client does not support pausing. */
-  readonly lastPaused: boolean | undefined
-  readonly filterHash?: Heartbeat['filterHash']
+const INTENTS: Readonly<Record<number, Heartbeat['intent']>> = {
+  [HeartbeatIntent.STAY]: 'stay',
+  [HeartbeatIntent.LEAVE]: 'leave',
+  [HeartbeatIntent.LEAVE_FOR_A_WHILE]: 'leave-for-a-while',
 }
+
+/** The partitions that a member currently owns. */
+export type OwnedPartitions = readonly { readonly topicId: string; readonly partitions: readonly number[] }[]
 
 /** Validates a heartbeat request and applies the node's defaults. Throws an error that names the invalid field. */
 export function parseHeartbeat(request: HeartbeatRequest, settings: GroupSettings): Heartbeat {
-  const { memberId, memberEpoch, intent, instanceId = '', clientId = '', topicPattern = '' } = request
+  const { memberId, memberEpoch, instanceId, clientId, topicPattern } = request
+  const intent = INTENTS[request.intent]
+  if (intent === undefined) throw new TidemarkError('INVALID_REQUEST', `unknown intent ${request.intent}`)
+  const owned = request.owned.map(({ topicId, partitions }) => ({ topicId: decodeTopicId(topicId), partitions }))
   if (memberId === '') throw new TidemarkError('INVALID_REQUEST', 'member_id is empty')
   checkLength('member_id', memberId, MEMBER_ID_LENGTH_MAX)
   checkLength('instance_id', instanceId, MEMBER_ID_LENGTH_MAX)
@@ -56,22 +44,22 @@ export function parseHeartbeat(request: HeartbeatRequest, settings: GroupSetting
     clientId,
     topics: topicsOf(request.topics),
     topicPattern,
-    assignor: assignorOf(request.assignor),
+    assignor: assignorOf(request.assignor || 'uniform'),
     sessionTimeoutMs: checkedTimeout(
       'session_timeout_ms',
-      request.sessionTimeoutMs ?? settings.sessionTimeoutMs,
+      request.sessionTimeoutMs || settings.sessionTimeoutMs,
       sessionTimeoutMinMs,
       sessionTimeoutMaxMs,
     ),
     rebalanceTimeoutMs: checkedTimeout(
       'rebalance_timeout_ms',
-      request.rebalanceTimeoutMs ?? settings.rebalanceTimeoutMs,
+      request.rebalanceTimeoutMs || settings.rebalanceTimeoutMs,
       1,
       rebalanceTimeoutMaxMs,
     ),
     kafka: false,
     rackId: '',
-    owned: ownedOf(memberId, request.owned),
+    owned: ownedOf(memberId, owned),
     filterHash: request.filterHash,
   }
 }
@@ -84,14 +72,14 @@ export function topicsOf(names: readonly string[]): string[] {
   return [...new Set(names)].sort()
 }
 
-export function ownedOf(memberId: string, owned: HeartbeatRequest['owned']): ReadonlySet<PartitionKey> {
+export function ownedOf(memberId: string, owned: OwnedPartitions): ReadonlySet<PartitionKey> {
   const count = owned.reduce((sum, { partitions }) => sum + partitions.length, 0)
   if (count > OWNED_MAX)
     throw new TidemarkError('LIMIT_EXCEEDED', `member ${memberId} reported ${count} partitions, at most ${OWNED_MAX} are allowed`)
   return new Set(owned.flatMap(({ topicId, partitions }) => partitions.map((partition) => partitionKey(topicId, partition))))
 }
 
-export function assignorOf(text = 'uniform'): AssignorName {
+export function assignorOf(text: string): AssignorName {
   const name = ASSIGNOR_NAMES.find((known) => known === text)
   if (name === undefined)
     throw new TidemarkError(

@@ -1,8 +1,9 @@
 /** Builds the response to a heartbeat from the group's current state. */
 import type { MetadataView } from '../../../controller/feed/metadata-view.ts'
+import type { HeartbeatResponse } from '../../../protocol/gen/tidemark/v1/groups.ts'
 import type { GroupSettings, NodeConfig } from '../../config/node-config.ts'
 import { filterMismatchTopics } from '../active-filters.ts'
-import { type AssignedPartitions, assignmentOf } from '../assigned-partitions.ts'
+import { assignmentOf } from '../assigned-partitions.ts'
 import type { GroupCoordinator } from '../coordinator.ts'
 import { groupConfigOf } from '../group-config.ts'
 import { type Member, pendingOf } from '../group-state.ts'
@@ -18,25 +19,6 @@ interface ResponseDeps {
 /** The heartbeat interval is capped so that at least this many heartbeats fit into a session timeout. */
 const HEARTBEATS_PER_SESSION_MIN = 4
 
-export interface HeartbeatResult {
-  readonly memberEpoch: number
-  /** The member must send its next heartbeat within this time of receiving the response. */
-  readonly heartbeatIntervalMs: number
-  readonly sessionTimeoutMs: number
-  readonly rebalanceTimeoutMs: number
-  /** The member's complete assignment. */
-  readonly assignment: readonly AssignedPartitions[]
-  /** True if the member's target assignment is empty. */
-  readonly isIdle: boolean
-  /** The number of target partitions that other members have not released yet. */
-  readonly pendingCount: number
-  readonly unknownTopics: readonly string[]
-  /** True if the group is paused. The member must then not start processing new records. */
-  readonly isPaused: boolean
-  /** True if the member waits for a topic that others read with a different filter. Checked only when the member epoch changes. */
-  readonly hasFilterMismatch?: boolean
-}
-
 /**
  * Builds the heartbeat response for a member. Throws `UNKNOWN_MEMBER_ID` if the member is no longer in the group, unless the heartbeat is a
  * leave request.
@@ -46,7 +28,7 @@ export function heartbeatResponse(
   beat: Heartbeat,
   member: Member | undefined,
   { config, groups, view }: ResponseDeps,
-): HeartbeatResult {
+): HeartbeatResponse {
   const { state } = group
   if (beat.intent !== 'stay') return emptyResponse(state.epoch, beat, config.groups)
   if (member === undefined) throw unknownMember(state.group, beat.memberId)
@@ -56,11 +38,11 @@ export function heartbeatResponse(
   return {
     ...emptyResponse(member.epoch, member, { heartbeatIntervalMs }),
     assignment: assignmentOf(member, topics),
-    isIdle: member.target.size === 0,
-    pendingCount: pendingOf(member).length,
+    idle: member.target.size === 0,
+    pendingPartitions: pendingOf(member).length,
     unknownTopics: member.topics.filter((name) => topics.byName(name) === undefined),
-    isPaused: paused,
-    hasFilterMismatch: member.epoch !== beat.memberEpoch && filterMismatchTopics(state.members, topics, [member]).length > 0,
+    paused,
+    filterMismatch: (member.epoch !== beat.memberEpoch && filterMismatchTopics(state.members, topics, [member]).length > 0) || undefined,
   }
 }
 
@@ -68,16 +50,16 @@ function emptyResponse(
   memberEpoch: number,
   { sessionTimeoutMs, rebalanceTimeoutMs }: Pick<Member, 'sessionTimeoutMs' | 'rebalanceTimeoutMs'>,
   { heartbeatIntervalMs }: Pick<GroupSettings, 'heartbeatIntervalMs'>,
-): HeartbeatResult {
+): HeartbeatResponse {
   return {
     memberEpoch,
     heartbeatIntervalMs: Math.max(1, Math.min(heartbeatIntervalMs, Math.floor(sessionTimeoutMs / HEARTBEATS_PER_SESSION_MIN))),
     sessionTimeoutMs,
     assignment: [],
-    isIdle: false,
-    pendingCount: 0,
+    idle: false,
+    pendingPartitions: 0,
     unknownTopics: [],
-    isPaused: false,
+    paused: false,
     rebalanceTimeoutMs,
   }
 }

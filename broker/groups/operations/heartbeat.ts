@@ -1,4 +1,5 @@
 /** The heartbeat operation: authorizes the member, applies the heartbeat to its group, and long-polls for a change if there is none. */
+import type { HeartbeatRequest, HeartbeatResponse } from '../../../protocol/gen/tidemark/v1/groups.ts'
 import { validateGroupId } from '../../../protocol/naming/names.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import { hostOf } from '../../access/access.ts'
@@ -12,8 +13,8 @@ import type { LiveGroup } from '../live-group.ts'
 import { changesSubscription, type Heartbeat, type SentSubscription } from '../member-changes.ts'
 import { checkNotRouteGroup } from '../route-groups.ts'
 import { checkGroupGrowth, checkGroupLimit } from './group-limit.ts'
-import { type HeartbeatRequest, parseHeartbeat } from './heartbeat-request.ts'
-import { type HeartbeatResult, heartbeatResponse } from './heartbeat-response.ts'
+import { parseHeartbeat } from './heartbeat-request.ts'
+import { heartbeatResponse } from './heartbeat-response.ts'
 
 export type HeartbeatDeps = Pick<
   AccessServices,
@@ -23,7 +24,7 @@ export type HeartbeatDeps = Pick<
   readonly disconnects?: Disconnects | undefined
 }
 
-export async function heartbeat(context: RequestContext, broker: HeartbeatDeps, request: HeartbeatRequest): Promise<HeartbeatResult> {
+export async function heartbeat(context: RequestContext, broker: HeartbeatDeps, request: HeartbeatRequest): Promise<HeartbeatResponse> {
   broker.checkServing()
   authorizeMember(context, request)
   validateGroupId(request.group)
@@ -35,7 +36,7 @@ export async function heartbeat(context: RequestContext, broker: HeartbeatDeps, 
   )
   if (broker.disconnects !== undefined) watchMember(broker.disconnects, context, shard, request, beat)
   const waitMs = Math.min(request.maxWaitMs, response.heartbeatIntervalMs)
-  const hasChanged = response.memberEpoch !== beat.memberEpoch || response.isPaused !== (request.lastPaused ?? response.isPaused)
+  const hasChanged = response.memberEpoch !== beat.memberEpoch || response.paused !== (request.paused ?? response.paused)
   if (beat.intent !== 'stay' || hasChanged || waitMs === 0) return response
   await shard.entities.get(request.group)?.park(beat.memberId, beat.memberEpoch, { signal: context.signal, waitMs, timers: runtime.timers })
   return shard.change(request.group, (group) => ({
@@ -126,7 +127,7 @@ export function applyHeartbeat(
   broker: HeartbeatDeps,
   group: LiveGroup,
   beat: Heartbeat,
-): AppliedHeartbeat<HeartbeatResult> {
+): AppliedHeartbeat<HeartbeatResponse> {
   const { groups, runtime, time, config } = broker
   const hasIdentity = beat.topicPattern !== '' && broker.guard !== undefined
   const identified = hasIdentity ? { ...beat, principal: context.access.principal, host: hostOf(context.peer) } : beat

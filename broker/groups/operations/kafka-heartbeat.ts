@@ -3,17 +3,16 @@
  * native members.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { AssignedPartitions, HeartbeatResponse } from '../../../protocol/gen/tidemark/v1/groups.ts'
 import { validateGroupId } from '../../../protocol/naming/names.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkLength } from '../../limits/request-checks.ts'
-import type { AssignedPartitions } from '../assigned-partitions.ts'
 import { groupConfigOf } from '../group-config.ts'
 import { completeHeartbeat, type KafkaHeartbeat } from '../kafka-heartbeat.ts'
 import type { LiveGroup } from '../live-group.ts'
 import type { Heartbeat } from '../member-changes.ts'
 import { applyHeartbeat, authorizeMember, changeMember, type HeartbeatDeps, prepareHeartbeat } from './heartbeat.ts'
-import { assignorOf, CLIENT_ID_LENGTH_MAX, type HeartbeatRequest, ownedOf, topicsOf } from './heartbeat-request.ts'
-import type { HeartbeatResult } from './heartbeat-response.ts'
+import { assignorOf, CLIENT_ID_LENGTH_MAX, type OwnedPartitions, ownedOf, topicsOf } from './heartbeat-request.ts'
 
 /** The maximum length of the group, member, instance and rack ids. */
 const ID_LENGTH_MAX = 255
@@ -28,7 +27,7 @@ export interface KafkaHeartbeatRequest extends Omit<KafkaHeartbeat, 'memberId' |
   /** The member id. If undefined, the coordinator generates one. */
   readonly memberId: string | undefined
   readonly assignor: string | undefined
-  readonly owned: HeartbeatRequest['owned'] | undefined
+  readonly owned: OwnedPartitions | undefined
 }
 
 export interface KafkaHeartbeatResult {
@@ -68,14 +67,14 @@ export async function kafkaHeartbeat(
   })
 }
 
-function kafkaResponse(live: LiveGroup, partial: KafkaHeartbeat, beat: Heartbeat, response: HeartbeatResult): KafkaHeartbeatResult {
+function kafkaResponse(live: LiveGroup, partial: KafkaHeartbeat, beat: Heartbeat, response: HeartbeatResponse): KafkaHeartbeatResult {
   const { memberId, memberEpoch, intent } = partial
-  const { assignment, pendingCount } = response
+  const { assignment, pendingPartitions } = response
   const member = live.state.members.get(memberId)
   if (member !== undefined) live.sessions.recordResponse(member, partial.owned)
   const hasNamesAndPattern = beat.topics.length > 0 && beat.topicPattern !== ''
   const sent = hasNamesAndPattern && memberEpoch === 0 ? namedTopicsFirst(assignment, beat.topics) : assignment
-  const isAwaiting = pendingCount > 0 || sent.length < assignment.length
+  const isAwaiting = pendingPartitions > 0 || sent.length < assignment.length
   // A member that subscribes both by name and by pattern receives its first assignment in two parts (see `namedTopicsFirst`). Its
   // epoch does not show whether the second part has arrived, so the assignment is sent to it in every response.
   const mayBeNew = response.memberEpoch !== memberEpoch || isFullRequest(partial) || hasNamesAndPattern

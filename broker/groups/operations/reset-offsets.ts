@@ -3,10 +3,18 @@
  * written in one step against the current group state, so each result's previous offset is the one that was replaced.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type {
+  ResetOffsetsRequest,
+  ResetOffsetsResponse,
+  ResetPartitionResult,
+  TopicSelection,
+} from '../../../protocol/gen/tidemark/v1/groups.ts'
+import { OffsetPosition } from '../../../protocol/gen/tidemark/v1/log.ts'
+import { toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { validateGroupId } from '../../../protocol/naming/names.ts'
 import { skipGap, stepBack, stepForward } from '../../../protocol/records/offset-gaps.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import { checkCount } from '../../limits/request-checks.ts'
+import { checkCount, invalidRequest } from '../../limits/request-checks.ts'
 import type { LogPosition } from '../../records/log-position.ts'
 import { lookUpPositions } from '../../records/log-positions.ts'
 import type { OffsetTarget } from '../../records/operations/logs.ts'
@@ -14,66 +22,22 @@ import { type CommittedOffsetsDeps, loadCommitted } from '../committed-offsets.t
 import type { GroupState } from '../group-state.ts'
 import type { LiveGroup } from '../live-group.ts'
 import { resetOffsets as decideReset } from '../offsets.ts'
-import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../partition-keys.ts'
+import { encodeTopicId, type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../partition-keys.ts'
 import { checkStable, hasPendingOffset } from '../pending-offsets.ts'
 import { holdersOf } from '../readers.ts'
 import { checkNotRouteGroup, checkRouteReset } from '../route-groups.ts'
 import { filteredTopics, type TopicView } from '../topic-view.ts'
 import { partitionsOf } from './group-lag.ts'
 import { checkGroupLimit } from './group-limit.ts'
-import type { GroupsDeps } from './groups.ts'
-import { checkKnown, PARTITIONS_PER_REQUEST_MAX, type TopicSelection, waitForPendingOffsets } from './groups.ts'
+import { byTopicAndPartition, checkKnown, type GroupsDeps, PARTITIONS_PER_REQUEST_MAX, waitForPendingOffsets } from './groups.ts'
 
 export type ResetOffsetsDeps = CommittedOffsetsDeps & GroupsDeps
 
 const FETCH_OFFSETS_TIMEOUT_MS = 5000
 
-export type ResetTarget =
-  | { readonly kind: 'earliest' | 'latest' }
-  /** Resets to the first record with this timestamp or a later one, or to the end of the partition if there is none. */
-  | { readonly kind: 'timestamp'; readonly timestampMs: number }
-  /** Moves by `by` records from the committed offset, or from the log start offset if none is committed. Negative values move backwards. */
-  | { readonly kind: 'shift'; readonly by: number }
-  | { readonly kind: 'offsets'; readonly partitions: readonly ExplicitOffset[] }
-  /** Copies the committed offsets of another group. */
-  | { readonly kind: 'group'; readonly group: string }
+const NO_RESULT = { topicId: encodeTopicId(), error: undefined, offset: 0, clamped: false, memberId: '' }
 
-export interface ExplicitOffset {
-  readonly topic: string
-  readonly partition: number
-  /** Without it, the committed offset is deleted. */
-  readonly offset?: number | undefined
-}
-
-export interface ResetOffsetsRequest {
-  readonly group: string
-  /**
-   * The partitions to reset. An empty list selects all partitions that are assigned or have a committed offset. Ignored if the target has
-   * explicit offsets.
-   */
-  readonly topics: readonly TopicSelection[]
-  readonly target: ResetTarget
-  /** Computes the new offsets without applying them. */
-  readonly isDryRun: boolean
-  /** If set, the request fails when the group has changed since this version. */
-  readonly asOfVersion: number | undefined
-}
-
-export interface ResetOffsetsResult {
-  readonly topic: string
-  /** The topic id. Undefined if the partition was rejected before its log offsets were looked up, for example because it does not exist. */
-  readonly topicId: string | undefined
-  readonly partition: number
-  readonly error: TidemarkError | undefined
-  readonly previousOffset: number | undefined
-  /** The new committed offset. Undefined on error, and if it was deleted. */
-  readonly offset: number | undefined
-  /** True if the requested offset was outside the log, so that `offset` is the start or the end of the log instead. */
-  readonly isClamped: boolean
-  /** The member that owns the partition, if any. The reset fences its earlier commits. */
-  readonly memberId: string | undefined
-  readonly gaps?: LogPosition['gaps']
-}
+type ResetTarget = NonNullable<ResetOffsetsRequest['target']>
 
 interface PartitionToReset {
   readonly topic: string
@@ -83,16 +47,19 @@ interface PartitionToReset {
 }
 
 /** A partition to reset, or the error result for one that cannot be reset. */
-type Selected = PartitionToReset | ResetOffsetsResult
+type Selected = PartitionToReset | ResetPartitionResult
 
 /** Resets a group's committed offsets. Returns one result per partition, sorted by topic and partition. */
 export async function resetOffsets(
   context: RequestContext,
   broker: ResetOffsetsDeps,
   request: ResetOffsetsRequest,
-): Promise<ResetOffsetsResult[]> {
+): Promise<ResetOffsetsResponse> {
   broker.checkServing()
   const { group, target } = request
+  if (target === undefined) throw invalidRequest('a reset needs a target: an offset, a time, a shift or another group')
+  if (target.$case === 'position' && target.value !== OffsetPosition.EARLIEST && target.value !== OffsetPosition.LATEST)
+    throw invalidRequest('the position of a reset must be earliest or latest')
   context.access.check('read', 'group', group)
   validateGroupId(group)
   // Refresh the metadata first. With stale metadata, a reset of whole topics would skip their newest partitions.
@@ -106,7 +73,7 @@ export async function resetOffsets(
   const toReset = selected.filter((one): one is PartitionToReset => 'key' in one)
   if (toReset.some(({ explicit }) => explicit === null)) checkNotRouteGroup(broker.view.image, group)
   // Clients apply the result of a shift's dry run, so it must not start from an offset that a transaction is about to replace.
-  const needsStableOffsets = !request.isDryRun || target.kind === 'shift'
+  const needsStableOffsets = !request.dryRun || target.$case === 'shift'
   const positions = await lookUpPositions(
     broker,
     toReset.map(({ topic, key }) => ({ topic, partition: partitionOf(key), target: lookupFor(target) })),
@@ -117,23 +84,25 @@ export async function resetOffsets(
     const { state } = live
     if (state.epoch === 0) checkGroupLimit(broker, group)
     live.checkMayReset()
-    if (!request.isDryRun) checkRouteReset(broker.view.image, context.access, group)
+    if (!request.dryRun) checkRouteReset(broker.view.image, context.access, group)
     const owners = holdersOf(state, broker.groups.topics)
-    const results = toReset.map((partitionInfo, index) => resultOf(partitionInfo, positions[index], target, state, owners))
+    const results = toReset.map((partitionInfo, index) =>
+      resultOf(partitionInfo, positions[index] as LogPosition | TidemarkError, target, state, owners),
+    )
     const offsets = new Map(
       toReset.flatMap(({ topic, key, explicit }, index) => {
-        const offset = explicit === null ? null : results[index]?.offset
+        const result = results[index] as ResetPartitionResult
         // A route keeps its counters in the metadata.
         const metadata = broker.view.image.routes.has(group) ? (state.offsets.get(key)?.metadata ?? '') : ''
-        return offset === undefined ? [] : [[key, { topic, offset, metadata }] as const]
+        return result.error !== undefined ? [] : [[key, { topic, offset: explicit === null ? null : result.offset, metadata }] as const]
       }),
     )
-    if (request.isDryRun && needsStableOffsets) checkStable(state, offsets)
+    if (request.dryRun && needsStableOffsets) checkStable(state, offsets)
     const now = { nowMs: broker.time.atMost(), topics: broker.groups.topics }
-    const failed = selected.filter((one): one is ResetOffsetsResult => !('key' in one))
+    const failed = selected.filter((one): one is ResetPartitionResult => !('key' in one))
     return {
-      records: request.isDryRun ? [] : decideReset(state, offsets, now),
-      respond: () => [...results, ...failed].sort(byPartition),
+      records: request.dryRun ? [] : decideReset(state, offsets, now),
+      respond: () => ({ partitions: [...results, ...failed].sort(byTopicAndPartition) }),
     }
   })
 }
@@ -162,22 +131,23 @@ async function select(
     broker.groups.topics,
     (topic) => access.allows('read', 'topic', topic) || access.allows('describe', 'topic', topic),
   )
-  if (target.kind === 'offsets') {
-    checkCount('partitions', target.partitions.length, PARTITIONS_PER_REQUEST_MAX)
-    const selected = target.partitions.map(({ topic, partition, offset }) => selectPartition(topics, topic, partition, offset ?? null))
+  if (target?.$case === 'offsets' || target?.$case === 'previous') {
+    const { partitions } = target.value
+    checkCount('partitions', partitions.length, PARTITIONS_PER_REQUEST_MAX)
+    const selected = partitions.map(({ topic, partition, offset }) => selectPartition(topics, topic, partition, offset ?? null))
     checkNoDuplicates(selected)
     return selected
   }
   const selected = selection.length > 0 ? selectNamed(topics, selection) : selectKnown(topics, state, group)
   checkNoDuplicates(selected)
-  if (target.kind !== 'group') return selected
-  const offsets = await loadCommitted(context, broker, target.group, FETCH_OFFSETS_TIMEOUT_MS)
+  if (target?.$case !== 'fromGroup') return selected
+  const offsets = await loadCommitted(context, broker, target.value, FETCH_OFFSETS_TIMEOUT_MS)
   return selected.map((one) => {
     if (!('key' in one)) return one
     const explicit = offsets.get(one.key)?.offset
     if (explicit !== undefined) return { ...one, explicit }
     const partition = partitionOf(one.key)
-    const detail = `group ${target.group} has no committed offset for ${one.topic}-${partition}`
+    const detail = `group ${target.value} has no committed offset for ${one.topic}-${partition}`
     return errorResult(one.topic, partition, new TidemarkError('OFFSET_OUT_OF_RANGE', detail))
   })
 }
@@ -221,30 +191,31 @@ function checkNoDuplicates(selected: readonly Selected[]): void {
 }
 
 function lookupFor(target: ResetTarget): OffsetTarget {
-  return target.kind === 'timestamp' ? target : { kind: 'latest' }
+  return target.$case === 'timestampMs' ? { kind: 'timestamp', timestampMs: target.value } : { kind: 'latest' }
 }
 
 function resultOf(
   { topic, key, explicit }: PartitionToReset,
-  position: LogPosition | TidemarkError | undefined,
+  position: LogPosition | TidemarkError,
   target: ResetTarget,
   state: GroupState,
   owners: ReadonlyMap<PartitionKey, string>,
-): ResetOffsetsResult {
+): ResetPartitionResult {
   const previousOffset = state.offsets.get(key)?.offset
-  const partitionInfo = { topic, topicId: topicIdOf(key), partition: partitionOf(key), previousOffset, memberId: owners.get(key) }
-  if (explicit === null) return { ...partitionInfo, error: undefined, offset: undefined, isClamped: false }
-  if (position === undefined || TidemarkError.is(position))
-    return {
-      ...partitionInfo,
-      error: position ?? new TidemarkError('INTERNAL', 'the log offsets were not requested'),
-      offset: undefined,
-      isClamped: false,
-    }
+  const result = {
+    ...NO_RESULT,
+    topic,
+    topicId: encodeTopicId(topicIdOf(key)),
+    partition: partitionOf(key),
+    previousOffset,
+    memberId: owners.get(key) ?? '',
+  }
+  if (explicit === null) return result
+  if (TidemarkError.is(position)) return { ...result, error: toErrorDetail(position) }
   const unclamped = explicit ?? resolveTarget(target, position, previousOffset)
   const offset = Math.min(Math.max(unclamped, position.logStartOffset), position.highWatermark)
   const { gaps } = position
-  return { ...partitionInfo, error: undefined, offset, gaps, isClamped: skipGap(gaps, offset) !== skipGap(gaps, unclamped) }
+  return { ...result, offset, gaps, clamped: skipGap(gaps, offset) !== skipGap(gaps, unclamped) }
 }
 
 function resolveTarget(
@@ -252,34 +223,18 @@ function resolveTarget(
   { logStartOffset, stableOffset, found, gaps }: LogPosition,
   previous: number | undefined,
 ): number {
-  switch (target.kind) {
-    case 'earliest':
-      return logStartOffset
-    case 'latest':
-      return stableOffset
-    case 'timestamp':
+  switch (target.$case) {
+    case 'position':
+      return target.value === OffsetPosition.EARLIEST ? logStartOffset : stableOffset
+    case 'timestampMs':
       return found?.offset ?? stableOffset
     case 'shift':
-      return (target.by < 0 ? stepBack : stepForward)(gaps, previous ?? logStartOffset, Math.abs(target.by))
-    case 'offsets':
-    case 'group':
+      return (target.value < 0 ? stepBack : stepForward)(gaps, previous ?? logStartOffset, Math.abs(target.value))
+    default:
       throw new TidemarkError('INTERNAL', 'an explicit reset target has no offset')
   }
 }
 
-function errorResult(topic: string, partition: number, error: TidemarkError): ResetOffsetsResult {
-  return {
-    topic,
-    topicId: undefined,
-    partition,
-    error,
-    previousOffset: undefined,
-    offset: undefined,
-    isClamped: false,
-    memberId: undefined,
-  }
-}
-
-function byPartition(a: ResetOffsetsResult, b: ResetOffsetsResult): number {
-  return a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1
+function errorResult(topic: string, partition: number, error: TidemarkError): ResetPartitionResult {
+  return { ...NO_RESULT, topic, partition, error: toErrorDetail(error) }
 }

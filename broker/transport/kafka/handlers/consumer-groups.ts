@@ -1,6 +1,7 @@
 /** The consumer group protocol (KIP-848): ConsumerGroupHeartbeat and ConsumerGroupDescribe. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import type { AssignedPartitions } from '../../../groups/assigned-partitions.ts'
+import type { AssignedPartitions } from '../../../../protocol/gen/tidemark/v1/groups.ts'
+import { fromErrorDetail } from '../../../../protocol/grpc/error-wire.ts'
 import { describeGroups, type GroupDescription, type MemberDescription } from '../../../groups/operations/describe-groups.ts'
 import { type KafkaHeartbeatRequest, kafkaHeartbeat } from '../../../groups/operations/kafka-heartbeat.ts'
 import { authorizedOperations } from '../access-numbers.ts'
@@ -62,7 +63,7 @@ function intentOf(memberEpoch: number): KafkaHeartbeatRequest['intent'] {
 
 /** Merges the entries of each topic, because clients keep only the last entry of a topic. */
 function byTopic(assignment: readonly AssignedPartitions[]) {
-  return [...Map.groupBy(assignment, ({ topicId }) => topicId)].map(([topicId, bundles]) => ({
+  return [...Map.groupBy(assignment, ({ topicId }) => topicId.toString('base64url'))].map(([topicId, bundles]) => ({
     topicId,
     topicName: bundles[0]?.topic ?? '',
     partitions: bundles.flatMap(({ partitions }) => partitions).sort((a, b) => a - b),
@@ -76,7 +77,7 @@ export async function handleConsumerGroupDescribe(
   { groupIds, includeAuthorizedOperations }: Message<typeof CONSUMER_GROUP_DESCRIBE.request>,
 ): Promise<Draft<typeof CONSUMER_GROUP_DESCRIBE.response>> {
   try {
-    const described = await describeGroups(context, broker, { groups: groupIds, withoutLag: true })
+    const { groups: described } = await describeGroups(context, broker, { groups: groupIds, withoutLag: true })
     const operationsOn = (group: string) => (includeAuthorizedOperations ? authorizedOperations(context.access, 'group', group) : undefined)
     return { groups: described.map((one) => ({ ...toDescribedGroup(one), authorizedOperations: operationsOn(one.group) })) }
   } catch (error) {
@@ -92,17 +93,17 @@ function failedGroup(groupId: string, error: TidemarkError): Described {
  * Converts a group for the ConsumerGroupDescribe response. A group with the classic protocol gets GROUP_ID_NOT_FOUND, which makes the
  * client fall back to DescribeGroups.
  */
-function toDescribedGroup({ group, error, state, type, groupEpoch, assignor = 'uniform', members }: GroupDescription): Described {
-  if (error !== undefined) return failedGroup(group, error)
+function toDescribedGroup({ group, error, phase, type, groupEpoch, assignor, members }: GroupDescription): Described {
+  if (error !== undefined) return failedGroup(group, fromErrorDetail(error))
   if (type === 'classic') return failedGroup(group, new TidemarkError('GROUP_ID_NOT_FOUND', `group ${group} uses the classic protocol`))
   return {
     errorCode: KAFKA_CODE.none,
     groupId: group,
-    groupState: STATES[state],
+    groupState: STATES[phase],
     groupEpoch,
     // The two epochs are equal, because the target assignment is recomputed with every group epoch.
     assignmentEpoch: groupEpoch,
-    assignorName: assignor,
+    assignorName: assignor || 'uniform',
     members: members.map(toDescribedMember),
   }
 }
@@ -111,13 +112,13 @@ function toDescribedMember(member: MemberDescription): Described['members'][numb
   const { memberId, instanceId, rackId, memberEpoch, clientId, topics, topicPattern, assignment, target } = member
   return {
     memberId,
-    instanceId: instanceId ?? null,
-    rackId: rackId ?? null,
+    instanceId: instanceId || null,
+    rackId: rackId || null,
     memberEpoch,
     clientId,
     clientHost: clientHostOf(member),
     subscribedTopicNames: topics,
-    subscribedTopicRegex: topicPattern ?? null,
+    subscribedTopicRegex: topicPattern || null,
     assignment: { topicPartitions: byTopic(assignment) },
     targetAssignment: { topicPartitions: byTopic(target) },
     memberType: CONSUMER,

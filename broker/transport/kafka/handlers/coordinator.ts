@@ -1,11 +1,13 @@
 /** FindCoordinator: returns the node that coordinates a group or a transactional id. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { findCoordinators, type GroupCoordinator } from '../../../groups/operations/groups.ts'
+import { fromErrorDetail } from '../../../../protocol/grpc/error-wire.ts'
+import { findCoordinators } from '../../../groups/operations/groups.ts'
+import { findTransactionCoordinators } from '../../../transactions/operations/kafka-transactions.ts'
 import type { KafkaCall } from '../call.ts'
-import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
+import { errorFieldsOf, KAFKA_CODE } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { FIND_COORDINATOR } from '../schemas/metadata.ts'
-import { findCoordinators as findTransactionCoordinators } from './transactions.ts'
+import { coordinatorCodeOf, logRefusal } from '../transaction-errors.ts'
 
 type Response = Draft<typeof FIND_COORDINATOR.response>
 
@@ -39,24 +41,29 @@ function noCoordinator(key: string): Coordinator {
 
 async function findByType(call: KafkaCall, keyType: number, keys: readonly string[]): Promise<Coordinator[]> {
   if (keyType === GROUP_KEY) return findForGroups(call, keys)
-  if (keyType === TRANSACTION_KEY) return findTransactionCoordinators(call, keys)
+  if (keyType === TRANSACTION_KEY) return findForTransactions(call, keys)
   return keys.map((key) => ({ ...noCoordinator(key), ...UNKNOWN_KEY_TYPE }))
 }
 
 async function findForGroups({ broker, context }: KafkaCall, groups: readonly string[]): Promise<Coordinator[]> {
+  const failed = (group: string, error: TidemarkError): Coordinator => ({ ...noCoordinator(group), ...errorFieldsOf(error, 'group') })
   try {
-    return (await findCoordinators(context, broker, groups)).map(coordinatorOf)
+    const { coordinators } = await findCoordinators(context, broker, { groups })
+    return coordinators.map(({ group, error, nodeId, host, port }) =>
+      error === undefined ? { ...noCoordinator(group), nodeId, host, port } : failed(group, fromErrorDetail(error)),
+    )
   } catch (error) {
-    const refusal = refusalOf(TidemarkError.from(error))
-    return groups.map((group) => ({ ...noCoordinator(group), ...refusal }))
+    return groups.map((group) => failed(group, TidemarkError.from(error)))
   }
 }
 
-function coordinatorOf({ group, error, node }: GroupCoordinator): Coordinator {
-  if (error !== undefined) return { ...noCoordinator(group), ...refusalOf(error) }
-  return { ...noCoordinator(group), ...(node && { nodeId: node.nodeId, host: node.host, port: node.port }) }
-}
-
-function refusalOf(error: TidemarkError): Pick<Coordinator, 'errorCode' | 'errorMessage'> {
-  return { errorCode: kafkaCodeOf(error, 'group'), errorMessage: error.message }
+async function findForTransactions(call: KafkaCall, ids: readonly string[]): Promise<Coordinator[]> {
+  const found = await findTransactionCoordinators(call.context, call.broker, ids).catch((error: unknown) =>
+    ids.map(() => TidemarkError.from(error)),
+  )
+  return found.map((node, at) => {
+    const key = ids[at] as string
+    if (!TidemarkError.is(node)) return { ...noCoordinator(key), nodeId: node.nodeId, host: node.host, port: node.port }
+    return { ...noCoordinator(key), errorCode: coordinatorCodeOf(logRefusal(call, key, node), call.version, 0), errorMessage: node.message }
+  })
 }

@@ -1,8 +1,9 @@
 /** ListGroups, DescribeGroups and DeleteGroups. Groups of tidemark consumers are reported as if they were Kafka groups. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
+import { fromErrorDetail } from '../../../../protocol/grpc/error-wire.ts'
 import { CONSUMER_PROTOCOL, writeAssignment, writeSubscription } from '../../../groups/consumer-protocol.ts'
 import { describeGroups, type GroupDescription, type MemberDescription } from '../../../groups/operations/describe-groups.ts'
-import { type GroupStateName, listGroups } from '../../../groups/operations/groups.ts'
+import { type GroupPhase, listGroups } from '../../../groups/operations/groups.ts'
 import { deleteGroupsOfAnyType } from '../../../queues/operations/delete-any-group.ts'
 import { isLoadingQueues, listShareGroups } from '../../../queues/operations/list-share-groups.ts'
 import { authorizedOperations } from '../access-numbers.ts'
@@ -12,7 +13,7 @@ import type { Draft, Message } from '../schema.ts'
 import type { DELETE_GROUPS, DESCRIBE_GROUPS, LIST_GROUPS } from '../schemas/groups.ts'
 import { groupCodeOf } from './groups.ts'
 
-export const STATES: Readonly<Record<GroupStateName, string>> = {
+export const STATES: Readonly<Record<GroupPhase, string>> = {
   empty: 'Empty',
   stable: 'Stable',
   joining: 'PreparingRebalance',
@@ -31,10 +32,10 @@ export async function handleListGroups(
   { statesFilter, typesFilter }: Message<typeof LIST_GROUPS.request>,
 ): Promise<Draft<typeof LIST_GROUPS.response>> {
   try {
-    const { groups, loadingPartitions } = await listGroups(context, broker, [])
-    const found = groups.map(({ group, state, type, protocolType }) => ({
+    const { groups, loadingPartitions } = await listGroups(context, broker, { states: [] })
+    const found = groups.map(({ group, phase, type, protocolType }) => ({
       groupId: group,
-      groupState: STATES[state],
+      groupState: STATES[phase],
       protocolType: protocolType ?? CONSUMER_PROTOCOL,
       groupType: type,
     }))
@@ -67,7 +68,7 @@ export async function handleDescribeGroups(
   { groups, includeAuthorizedOperations }: Message<typeof DESCRIBE_GROUPS.request>,
 ): Promise<Draft<typeof DESCRIBE_GROUPS.response>> {
   try {
-    const described = await describeGroups(context, broker, { groups, withoutLag: true })
+    const { groups: described } = await describeGroups(context, broker, { groups, withoutLag: true })
     const operationsOn = (group: string) => (includeAuthorizedOperations ? authorizedOperations(context.access, 'group', group) : undefined)
     return { groups: described.map((one) => ({ ...toDescribedGroup(one), authorizedOperations: operationsOn(one.group) })) }
   } catch (error) {
@@ -79,16 +80,16 @@ function emptyGroup(groupId: string): Described {
   return { errorCode: KAFKA_CODE.none, groupId, groupState: '', protocolType: '', protocolData: '', members: [] }
 }
 
-function toDescribedGroup({ group, error, state, protocolType, assignor, members }: GroupDescription): Described {
+function toDescribedGroup({ group, error, phase, protocolType, assignor, members }: GroupDescription): Described {
   if (error?.code === 'GROUP_ID_NOT_FOUND') return { ...emptyGroup(group), groupState: DEAD }
-  if (error !== undefined) return { ...emptyGroup(group), errorCode: groupCodeOf(error) }
+  if (error !== undefined) return { ...emptyGroup(group), errorCode: groupCodeOf(fromErrorDetail(error)) }
   return {
     errorCode: KAFKA_CODE.none,
     groupId: group,
     // Reconciling is reported as PreparingRebalance, because clients that use DescribeGroups do not understand the Reconciling state.
-    groupState: STATES[state === 'reconciling' ? 'joining' : state],
+    groupState: STATES[phase === 'reconciling' ? 'joining' : phase],
     protocolType: protocolType ?? CONSUMER_PROTOCOL,
-    protocolData: assignor ?? '',
+    protocolData: assignor,
     members: members.map(toDescribedMember),
   }
 }
@@ -97,7 +98,7 @@ function toDescribedMember(member: MemberDescription): Described['members'][numb
   const { memberId, instanceId, clientId, topics, assignment, classic } = member
   return {
     memberId,
-    groupInstanceId: instanceId ?? null,
+    groupInstanceId: instanceId || null,
     clientId,
     clientHost: clientHostOf(member),
     memberMetadata: classic?.metadata ?? writeSubscription(topics),
@@ -105,7 +106,7 @@ function toDescribedMember(member: MemberDescription): Described['members'][numb
   }
 }
 
-export function clientHostOf({ peer = '' }: Pick<MemberDescription, 'peer'>): string {
+export function clientHostOf({ peer }: Pick<MemberDescription, 'peer'>): string {
   return `/${peer.slice(0, Math.max(0, peer.lastIndexOf(':')))}`
 }
 

@@ -1,14 +1,10 @@
 /** Committed offsets of groups: OffsetCommit, OffsetFetch and OffsetDelete. */
 import { gapsOf } from '../../../../controller/metadata/archives.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
+import type { CommittedOffset } from '../../../../protocol/gen/tidemark/v1/groups.ts'
+import { fromErrorDetail } from '../../../../protocol/grpc/error-wire.ts'
 import { type Gaps, skipGap } from '../../../../protocol/records/offset-gaps.ts'
-import {
-  commitOffsets,
-  deleteOffsets,
-  type FetchOffsetsResult,
-  fetchOffsets,
-  type UnresolvedCommit,
-} from '../../../groups/operations/groups.ts'
+import { commitOffsets, deleteOffsets, fetchOffsets, type UnresolvedCommit } from '../../../groups/operations/groups.ts'
 import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
@@ -109,11 +105,11 @@ async function fetchGroup(
 ): Promise<Fetched> {
   try {
     const requested = (topics ?? []).flatMap(({ name, partitionIndexes }) =>
-      partitionIndexes.map((partition) => ({ topic: name, topicId: undefined, partition, assignedEpoch: 0 })),
+      partitionIndexes.map((partition) => ({ topic: name, topicId: Buffer.alloc(0), partition, assignedEpoch: 0 })),
     )
     const { partitions } = await fetchOffsets(context, broker, {
       group: groupId,
-      ...(memberEpoch >= 0 ? { memberId: memberId ?? '', memberEpoch } : { memberId: undefined }),
+      ...(memberEpoch >= 0 ? { memberId: memberId ?? '', memberEpoch } : { memberId: '' }),
       partitions: requested,
       requireStable,
     })
@@ -138,13 +134,13 @@ async function fetchGroup(
  * Converts one partition for the OffsetFetch response. A partition that does not exist is reported as having no committed offset, without
  * an error. An offset that a restore has skipped is reported as the end of its gap, because Kafka's tools subtract it to compute the lag.
  */
-function committedOf({ partition, committed, error }: FetchOffsetsResult, gaps: Gaps): Fetched['topics'][number]['partitions'][number] {
+function committedOf(committed: CommittedOffset, gaps: Gaps): Fetched['topics'][number]['partitions'][number] {
+  const { partition, error, metadata } = committed
   if (error !== undefined && error.code !== 'UNKNOWN_TOPIC' && error.code !== 'UNKNOWN_PARTITION')
-    return { ...NO_OFFSET, partitionIndex: partition, errorCode: groupCodeOf(error) }
-  if (committed === undefined) return { ...NO_OFFSET, partitionIndex: partition }
-  const { metadata } = committed
+    return { ...NO_OFFSET, partitionIndex: partition, errorCode: groupCodeOf(fromErrorDetail(error)) }
+  if (committed.offset === undefined) return { ...NO_OFFSET, partitionIndex: partition }
   const offset = skipGap(gaps, committed.offset)
-  const leaderEpoch = offset === committed.offset ? committed.leaderEpoch : NO_OFFSET.committedLeaderEpoch
+  const leaderEpoch = offset === committed.offset ? committed.leaderEpochPlusOne - 1 : NO_OFFSET.committedLeaderEpoch
   return { partitionIndex: partition, committedOffset: offset, committedLeaderEpoch: leaderEpoch, metadata, errorCode: KAFKA_CODE.none }
 }
 
@@ -156,14 +152,14 @@ export async function handleOffsetDelete(
     const selection = topics.flatMap(({ name, partitions }) =>
       partitions.length === 0 ? [] : [{ topic: name, partitions: partitions.map(({ partitionIndex }) => partitionIndex) }],
     )
-    const deleted = await deleteOffsets(context, broker, { group: groupId, topics: selection })
+    const { partitions: deleted } = await deleteOffsets(context, broker, { group: groupId, topics: selection })
     return {
       errorCode: KAFKA_CODE.none,
       topics: topics.map(({ name, partitions }) => ({
         name,
         partitions: partitions.map(({ partitionIndex }) => {
-          const result = deleted.find(({ topic, partition = partitionIndex }) => topic === name && partition === partitionIndex)
-          return { partitionIndex, errorCode: result?.error === undefined ? KAFKA_CODE.none : groupCodeOf(result.error) }
+          const result = deleted.find(({ topic, partition }) => topic === name && (partition < 0 || partition === partitionIndex))
+          return { partitionIndex, errorCode: result?.error === undefined ? KAFKA_CODE.none : groupCodeOf(fromErrorDetail(result.error)) }
         }),
       })),
     }

@@ -11,7 +11,6 @@ import type { ProducePartition } from '../../../records/operations/produce.ts'
 import {
   addParticipants,
   endKafkaTransaction,
-  findTransactionCoordinators,
   initKafkaProducer,
   registerBatches,
 } from '../../../transactions/operations/kafka-transactions.ts'
@@ -32,28 +31,6 @@ const FENCED_SINCE = { initProducerId: 4, addPartitions: 2, addOffsets: 2, endTx
 
 /** The first version of each API whose clients know TRANSACTION_ABORTABLE. */
 const ABORTABLE_SINCE = { produce: 11, addOffsets: 4, txnOffsetCommit: 4, endTxn: 4 } as const
-
-export interface FoundCoordinator {
-  readonly key: string
-  readonly nodeId: number
-  readonly host: string
-  readonly port: number
-  readonly errorCode: number
-  readonly errorMessage: string | null
-}
-
-/** FindCoordinator for transactional ids. */
-export async function findCoordinators(call: KafkaCall, ids: readonly string[]): Promise<FoundCoordinator[]> {
-  const found = await findTransactionCoordinators(call.context, call.broker, ids).catch((error: unknown) =>
-    ids.map(() => TidemarkError.from(error)),
-  )
-  return found.map((node, at) => {
-    const key = ids[at] as string
-    if (!TidemarkError.is(node)) return { key, nodeId: node.nodeId, host: node.host, port: node.port, errorCode: 0, errorMessage: null }
-    logRefusal(call, key, node)
-    return { key, nodeId: -1, host: '', port: -1, errorCode: coordinatorCodeOf(node, call.version, 0), errorMessage: node.message }
-  })
-}
 
 /** InitProducerId with a transactional id. */
 export async function initTransactionalProducer(
