@@ -4,6 +4,8 @@
  * `member-changes.ts` and `offsets.ts` compute records from the state. `apply` is the only way to change the state, both for new records
  * and during replay. This state therefore survives a failover, unlike the session times in `sessions.ts`.
  */
+import type * as stored from '../../protocol/gen/tidemark/v1/group_records.ts'
+import type { Sent } from '../records/method.ts'
 import type { AssignorName } from './assignor.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from './partition-keys.ts'
 
@@ -106,36 +108,13 @@ export interface PendingOffsets {
 }
 
 /** The stored form of a classic protocol member. */
-export interface ClassicMember {
-  readonly memberId: string
-  /** The instance id of a static member. Empty for a dynamic member. */
-  readonly instanceId: string
-  readonly clientId: string
-  /** The remote address of the member's connection. */
-  readonly peer: string
-  readonly sessionTimeoutMs: number
-  readonly rebalanceTimeoutMs: number
-  /** The member's protocol metadata and its assignment, both as opaque bytes. */
-  readonly metadata: Buffer
-  readonly assignment: Buffer
-}
+export type ClassicMember = Sent<stored.ClassicMember>
 
 /** A stable generation of a classic group: its members and their assignments. */
-export interface ClassicGeneration {
-  readonly protocolType: string
-  readonly protocol: string
-  readonly leaderId: string
-  readonly members: readonly ClassicMember[]
-}
+export type ClassicGeneration = Sent<stored.ClassicGeneration>
 
 /** A topic name or pattern whose last subscriber has left the group. See `former-subscriptions.ts`. */
-export interface FormerSubscription {
-  readonly name: string
-  readonly isPattern: boolean
-  /** The group has not been assigned the topics that were created after this metadata version. */
-  readonly metadataVersion: number
-  readonly sinceMs: number
-}
+export type FormerSubscription = Sent<stored.FormerSubscription>
 
 export interface GroupValue {
   readonly epoch: number

@@ -15,9 +15,8 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { filterOf } from './active-filters.ts'
-import type { AssignorName } from './assignor.ts'
 import { formerSubscriptions } from './former-subscriptions.ts'
-import type { GroupRecord, GroupState, Held, Member, MemberIdentity } from './group-state.ts'
+import type { GroupRecord, GroupState, Held, Member } from './group-state.ts'
 import { MembersDraft } from './members-draft.ts'
 import { initialOffsetRecords } from './new-partitions.ts'
 import type { PartitionKey } from './partition-keys.ts'
@@ -27,23 +26,11 @@ import { subscribedTopics, type TopicView } from './topic-view.ts'
 /** The retry delay for a join whose instance id belongs to a live member. */
 const TAKEOVER_RETRY_MS = 1000
 
-export interface Heartbeat extends MemberIdentity {
-  readonly memberId: string
+export interface Heartbeat extends Pick<Member, 'memberId' | 'instanceId' | SubscriptionField> {
   /** The member epoch, or 0 to join the group. */
   readonly memberEpoch: number
   readonly intent: 'stay' | 'leave' | 'leave-for-a-while'
-  readonly instanceId: string
-  readonly clientId: string
-  /** The subscribed topic names, sorted and without duplicates. */
-  readonly topics: readonly string[]
-  readonly topicPattern: string
-  readonly assignor: AssignorName
-  readonly sessionTimeoutMs: number
-  readonly rebalanceTimeoutMs: number
-  readonly kafka: boolean
-  readonly rackId: string
   readonly owned: ReadonlySet<PartitionKey>
-  readonly filterHash?: Member['filterHash']
 }
 
 type SubscriptionField =

@@ -1,7 +1,7 @@
 /** The metrics and the health warning of the consumer groups that this node coordinates. */
 import type { Access } from '../access/access.ts'
 import { visibleTo } from '../access/topic-visibility.ts'
-import { collected, type Family, labelled, type Metrics, type Scrape, unlabelled } from '../telemetry/metrics.ts'
+import { collected, type Family, labelled, type Metrics, unlabelled } from '../telemetry/metrics.ts'
 import { type HealthReason, type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
 import { filterMismatchTopics } from './active-filters.ts'
 import { type GroupLagDeps, type GroupMetric, groupMetrics } from './operations/group-lag.ts'
@@ -37,21 +37,18 @@ const FAMILIES: readonly Family<GroupMetric>[] = [
 ]
 
 export const METRICS: Metrics<GroupLagDeps> = [
-  collected(
-    (broker: GroupLagDeps, { context }: Scrape) => groupMetrics(context, broker),
-    [
-      unlabelled([
-        { name: 'tidemark_groups', help: 'Consumer groups this node coordinates', read: ({ groupCount }) => groupCount },
-        { name: 'tidemark_group_members', help: 'Members of the groups this node coordinates', read: ({ memberCount }) => memberCount },
-        {
-          name: 'tidemark_group_partitions_unnamed',
-          help: 'Group partitions omitted from the per-partition metrics because of limits.group_metrics',
-          read: ({ unnamedCount }) => unnamedCount,
-        },
-      ]),
-      labelled(({ metrics }, { isShown }) => metrics.filter(({ topic }) => isShown(topic)), ['group', 'topic', 'partition'], FAMILIES),
-    ],
-  ),
+  collected(groupMetrics, [
+    unlabelled([
+      { name: 'tidemark_groups', help: 'Consumer groups this node coordinates', read: ({ groupCount }) => groupCount },
+      { name: 'tidemark_group_members', help: 'Members of the groups this node coordinates', read: ({ memberCount }) => memberCount },
+      {
+        name: 'tidemark_group_partitions_unnamed',
+        help: 'Group partitions omitted from the per-partition metrics because of limits.group_metrics',
+        read: ({ unnamedCount }) => unnamedCount,
+      },
+    ]),
+    labelled(({ metrics }, { isShown }) => metrics.filter(({ topic }) => isShown(topic)), ['group', 'topic', 'partition'], FAMILIES),
+  ]),
 ]
 
 const GROUPS: ResourceType<{ readonly group: string; readonly topic: string | undefined }> = {

@@ -1,9 +1,7 @@
 /** Computes the lag of groups on demand, by requesting log offsets from the partition leaders. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { RequestContext } from '../../access/request-context.ts'
 import type { NodeServices } from '../../membership/services.ts'
-import type { LogPositionsDeps } from '../../records/log-positions.ts'
-import { lookUpPositions, type PositionQuery } from '../../records/log-positions.ts'
+import { type LogPositionsDeps, lookUpPositions, type PositionQuery } from '../../records/log-positions.ts'
 import { selectSeries } from '../../records/series-selection.ts'
 import type { GroupCoordinator } from '../coordinator.ts'
 import { groupConfigOf } from '../group-config.ts'
@@ -25,14 +23,10 @@ export function recentLags(broker: GroupLagDeps, groups: readonly LiveGroup[]): 
   })
 }
 
-export interface GroupMetric {
+export interface GroupMetric extends PartitionLag {
   readonly group: string
   readonly topic: string
   readonly partition: number
-  readonly lagRecords: number
-  readonly lagMs: number
-  readonly noProgressMs: number
-  readonly blockedRecords: number
   readonly isPaused: boolean
 }
 
@@ -46,7 +40,7 @@ export interface GroupMetrics {
 }
 
 /** Per-partition lag of the groups that this node coordinates, for `/metrics`. The values match those of DescribeGroups. */
-export async function groupMetrics(_context: RequestContext, broker: GroupLagDeps): Promise<GroupMetrics> {
+export async function groupMetrics(broker: GroupLagDeps): Promise<GroupMetrics> {
   const states = broker.groups.shards().flatMap((shard) => [...shard.entities.values()].map(({ state }) => state))
   const { topics } = broker.groups
   const max = broker.config.limits.groupMetricsMax

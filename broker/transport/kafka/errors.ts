@@ -23,7 +23,6 @@ export const KAFKA_CODE = {
   notController: 41,
   invalidRequest: 42,
   policyViolation: 44,
-  transactionalIdAuthorizationFailed: 53,
   operationNotAttempted: 55,
   storageError: 56,
   saslAuthenticationFailed: 58,

@@ -1,4 +1,4 @@
-/** Serves all Kafka connections of a node. The module is loaded when the first Kafka client connects. */
+/** Serves all Kafka connections of a node. */
 import type net from 'node:net'
 import type { Log } from '../../../runtime/runtime.ts'
 import { TimeSlices } from '../../../runtime/turns.ts'
