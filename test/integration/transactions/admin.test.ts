@@ -231,7 +231,7 @@ it('leaves a cluster without transactions unchanged, and warns about a long bloc
   expect(await admin.transactions.list({ all: true })).toEqual({ transactions: [], unavailable: [] })
   await expect(admin.transactions.abort('absent', { epoch: 0 })).rejects.toMatchObject({ code: 'TRANSACTIONAL_ID_NOT_FOUND' })
   expect((await admin.listTopics()).map(({ name }) => name)).toEqual(['orders'])
-  expect(await textOf(cluster, '/metrics', entry)).not.toMatch(/^(?!tidemark_limit_).*transaction/m)
+  expect(await textOf(cluster, '/metrics', entry)).toMatch(/^tidemark_transactional_producers(\{.*\})? 0$/m)
 
   await (await openIn(cluster, 'orders', [0])).commit()
   const { producerId } = await openIn(cluster, 'orders', [1])
