@@ -46,7 +46,7 @@ import { NodeClocks } from './liveness/node-clocks.ts'
 import { NodeConditions } from './liveness/node-conditions.ts'
 import { NodeSessions } from './liveness/node-sessions.ts'
 import { describeObservers, withRegistered } from './quorum/quorum-changes.ts'
-import type * as requests from './requests/requests.ts'
+import type { ControllerCalls, ElectLeaderResult, HeartbeatRequest, RequestOf, ResponseOf } from './requests/requests.ts'
 import { RequestQueue, type RequestSource } from './requests/request-queue.ts'
 
 /** The balancer's interval, as a fraction of the session timeout. */
@@ -75,7 +75,7 @@ export interface ControllerParts {
   readonly agreedTime?: () => number | undefined
 }
 
-export class Controller implements requests.ControllerCalls {
+export class Controller implements ControllerCalls {
   /** This node's metadata, maintained whether or not it is the active controller. */
   readonly view: MetadataView
   readonly #log: MetadataLog
@@ -171,45 +171,45 @@ export class Controller implements requests.ControllerCalls {
     return this.#decide((image) => assignClusterId(image, this.#newId()))
   }
 
-  createTopics(request: requests.CreateTopicsRequest, signal?: AbortSignal): Promise<requests.CreateTopicsResponse> {
+  createTopics(request: RequestOf<'createTopics'>, signal?: AbortSignal): Promise<ResponseOf<'createTopics'>> {
     const context = { defaults: this.#parts.defaults, newTopicId: () => this.#newId() }
     return this.#decideForClient((image) => createTopics(image, request, context), signal)
   }
 
-  deleteTopics(request: requests.DeleteTopicsRequest, signal?: AbortSignal): Promise<requests.TopicResults> {
+  deleteTopics(request: RequestOf<'deleteTopics'>, signal?: AbortSignal): Promise<ResponseOf<'deleteTopics'>> {
     return this.#decideForClient((image) => deleteTopics(image, request), signal)
   }
 
-  growTopics(request: requests.GrowTopicsRequest, signal?: AbortSignal): Promise<requests.TopicResults> {
+  growTopics(request: RequestOf<'growTopics'>, signal?: AbortSignal): Promise<ResponseOf<'growTopics'>> {
     return this.#decideForClient((image) => growTopics(image, request), signal)
   }
 
-  alterConfigs(request: requests.AlterConfigsRequest, signal?: AbortSignal): Promise<requests.AlterConfigsResponse> {
+  alterConfigs(request: RequestOf<'alterConfigs'>, signal?: AbortSignal): Promise<ResponseOf<'alterConfigs'>> {
     return this.#decideForClient((image) => alterConfigs(image, request), signal)
   }
 
-  alterAccess(request: requests.AlterAccessRequest, signal?: AbortSignal): Promise<requests.Empty> {
+  alterAccess(request: RequestOf<'alterAccess'>, signal?: AbortSignal): Promise<ResponseOf<'alterAccess'>> {
     return this.#decideForClient((image) => alterAccess(image, request), signal)
   }
 
-  alterPush(request: requests.AlterPushRequest, signal?: AbortSignal): Promise<requests.Empty> {
+  alterPush(request: RequestOf<'alterPush'>, signal?: AbortSignal): Promise<ResponseOf<'alterPush'>> {
     return this.#decideForClient((image) => alterPush(image, request), signal)
   }
 
-  alterRoute(request: requests.AlterRouteRequest, signal?: AbortSignal): Promise<requests.Empty> {
+  alterRoute(request: RequestOf<'alterRoute'>, signal?: AbortSignal): Promise<ResponseOf<'alterRoute'>> {
     return this.#decideForClient((image) => alterRoute(image, request), signal)
   }
 
-  async alterMirror(request: requests.RequestOf<'alterMirror'>, signal?: AbortSignal): Promise<requests.Empty> {
+  async alterMirror(request: RequestOf<'alterMirror'>, signal?: AbortSignal): Promise<ResponseOf<'alterMirror'>> {
     const context = { defaults: this.#parts.defaults, newTopicId: () => this.#newId() }
     return this.#decideForClient((image) => alterMirror(image, request, context), signal)
   }
 
-  async alterTopology(request: requests.RequestOf<'alterTopology'>, signal?: AbortSignal): Promise<requests.ResponseOf<'alterTopology'>> {
+  async alterTopology(request: RequestOf<'alterTopology'>, signal?: AbortSignal): Promise<ResponseOf<'alterTopology'>> {
     return this.#decideForClient((image) => alterTopology(image, request), signal)
   }
 
-  async commitArchives(request: requests.CommitArchivesRequest, signal?: AbortSignal): Promise<requests.CommitArchivesResponse> {
+  async commitArchives(request: RequestOf<'commitArchives'>, signal?: AbortSignal): Promise<ResponseOf<'commitArchives'>> {
     const nodeCount = this.image.nodes.size
     if (nodeCount >= LINGER_NODES_MIN) {
       this.#archiveLinger ??= sleep(nodeCount * LINGER_MS_PER_NODE, this.#parts.runtime.timers).then(() => {
@@ -221,19 +221,19 @@ export class Controller implements requests.ControllerCalls {
     return this.#decideForClient((image) => commitArchives(image, request), signal)
   }
 
-  restoreMetadata(request: requests.RequestOf<'restoreMetadata'>, signal?: AbortSignal): Promise<requests.Empty> {
+  restoreMetadata(request: RequestOf<'restoreMetadata'>, signal?: AbortSignal): Promise<ResponseOf<'restoreMetadata'>> {
     return this.#decideForClient((image) => restoreMetadata(image, request), signal)
   }
 
-  raiseFeatureLevel({ level }: { readonly level: number }, signal?: AbortSignal): Promise<requests.Empty> {
+  raiseFeatureLevel({ level }: RequestOf<'raiseFeatureLevel'>, signal?: AbortSignal): Promise<ResponseOf<'raiseFeatureLevel'>> {
     return this.#decideForClient((image) => raiseFeatureLevel(image, level), signal)
   }
 
-  allocateSchemaId({ atLeast }: { readonly atLeast: number }, signal?: AbortSignal): Promise<{ readonly id: number }> {
+  allocateSchemaId({ atLeast }: RequestOf<'allocateSchemaId'>, signal?: AbortSignal): Promise<ResponseOf<'allocateSchemaId'>> {
     return this.#decideForClient((image) => allocateSchemaId(image, atLeast), signal)
   }
 
-  registerNode(request: requests.RegisterNodeRequest, signal?: AbortSignal): Promise<requests.RegisterNodeResponse> {
+  registerNode(request: RequestOf<'registerNode'>, signal?: AbortSignal): Promise<ResponseOf<'registerNode'>> {
     // A registration is not batched, because its node epoch is the version of its batch.
     return this.#decide((image) => {
       if (signal?.aborted) throw new TidemarkError('CANCELLED', undefined, { outcome: 'failed' })
@@ -243,7 +243,7 @@ export class Controller implements requests.ControllerCalls {
     })
   }
 
-  async heartbeat(request: requests.HeartbeatRequest): Promise<requests.HeartbeatResponse> {
+  async heartbeat(request: RequestOf<'heartbeat'>): Promise<ResponseOf<'heartbeat'>> {
     const { nodeId, nodeEpoch, metadataVersion, wantShutdown, logs = [] } = request
     this.#checkActive()
     const known = this.image.nodes.get(nodeId)
@@ -290,21 +290,21 @@ export class Controller implements requests.ControllerCalls {
     })
   }
 
-  alterPartitions(request: requests.AlterPartitionsRequest, signal?: AbortSignal): Promise<requests.AlterPartitionsResponse> {
+  alterPartitions(request: RequestOf<'alterPartitions'>, signal?: AbortSignal): Promise<ResponseOf<'alterPartitions'>> {
     return this.#decideInBatch('nodes', (image) => alterPartitions(image, request), signal)
   }
 
-  distrustReplicas(request: requests.DistrustReplicasRequest, signal?: AbortSignal): Promise<requests.DistrustReplicasResponse> {
+  distrustReplicas(request: RequestOf<'distrustReplicas'>, signal?: AbortSignal): Promise<ResponseOf<'distrustReplicas'>> {
     return this.#decideInBatch('nodes', (image) => distrustReplicas(image, request), signal)
   }
 
-  async describeQuorum(_request: requests.Empty): Promise<requests.DescribeQuorumResponse> {
+  async describeQuorum(_request: RequestOf<'describeQuorum'>): Promise<ResponseOf<'describeQuorum'>> {
     const quorum = this.#log.describeQuorum()
     const observers = this.leadership.isActive ? describeObservers(this.image, quorum.members, this.#observerTimes) : []
     return { ...quorum, members: withRegistered(quorum.members, this.image), observers }
   }
 
-  async alterQuorum(request: requests.AlterQuorumRequest): Promise<requests.AlterQuorumResponse> {
+  async alterQuorum(request: RequestOf<'alterQuorum'>): Promise<ResponseOf<'alterQuorum'>> {
     if (!this.#log.leadership.isActive) throw this.#log.notController()
     // Confirm leadership first. A deposed controller might still list a removed member as a voter and report that there is nothing to do.
     await this.#log.readBarrier()
@@ -319,23 +319,23 @@ export class Controller implements requests.ControllerCalls {
     }
   }
 
-  allocateProducerIds(request: requests.NodeIncarnation, signal?: AbortSignal): Promise<requests.ProducerIdBlock> {
+  allocateProducerIds(request: RequestOf<'allocateProducerIds'>, signal?: AbortSignal): Promise<ResponseOf<'allocateProducerIds'>> {
     return this.#decideInBatch('nodes', (image) => allocateProducerIds(image, request), signal)
   }
 
-  async readMetadataVersion(_request: requests.Empty): Promise<{ readonly metadataVersion: number }> {
+  async readMetadataVersion(_request: RequestOf<'readMetadataVersion'>): Promise<ResponseOf<'readMetadataVersion'>> {
     if (!this.leadership.isActive) throw this.#log.notController()
     await this.#log.readBarrier()
     return { metadataVersion: this.image.version }
   }
 
   /** In a large cluster, an election for all topics takes several batches, because every node applies a batch in one turn. */
-  async electLeaders(request: requests.ElectLeadersRequest, signal?: AbortSignal): Promise<requests.ElectLeadersResponse> {
-    const elect = (among?: readonly string[]): Promise<requests.ElectLeadersResponse> =>
+  async electLeaders(request: RequestOf<'electLeaders'>, signal?: AbortSignal): Promise<ResponseOf<'electLeaders'>> {
+    const elect = (among?: readonly string[]): Promise<ResponseOf<'electLeaders'>> =>
       this.#decideForClient((image) => electLeaders(image, request, this.#logsIn(image), among), signal)
     const { topics, partitionCount } = this.image
     if (request.topics.length > 0 || partitionCount < PACED_PARTITIONS_MIN) return elect()
-    const partitions: requests.ElectLeaderResult[] = []
+    const partitions: ElectLeaderResult[] = []
     for (const names of chunksOf(topics.keys(), Math.ceil((ELECTIONS_PER_BATCH * topics.size) / partitionCount))) {
       const elected = await elect(names).catch((error: unknown) => {
         throw partitions.length === 0 ? error : withOutcome(TidemarkError.from(error), 'indeterminate')
@@ -345,15 +345,15 @@ export class Controller implements requests.ControllerCalls {
     return { partitions }
   }
 
-  reassign(request: requests.ReassignRequest, signal?: AbortSignal): Promise<requests.ReassignResponse> {
+  reassign(request: RequestOf<'reassign'>, signal?: AbortSignal): Promise<ResponseOf<'reassign'>> {
     return this.#decideForClient((image) => reassign(image, request), signal)
   }
 
-  listReassignments(_request: requests.Empty, signal?: AbortSignal): Promise<requests.ListReassignmentsResponse> {
+  listReassignments(_request: RequestOf<'listReassignments'>, signal?: AbortSignal): Promise<ResponseOf<'listReassignments'>> {
     return this.#decideForClient((image) => ({ records: [], response: listReassignments(image) }), signal)
   }
 
-  alterNodes(request: requests.AlterNodesRequest, signal?: AbortSignal): Promise<requests.AlterNodesResponse> {
+  alterNodes(request: RequestOf<'alterNodes'>, signal?: AbortSignal): Promise<ResponseOf<'alterNodes'>> {
     return this.#decideForClient((image) => alterNodes(image, request), signal)
   }
 
@@ -398,7 +398,7 @@ export class Controller implements requests.ControllerCalls {
   }
 
   /** The steps can change the same partition, so each is committed before the next is decided. */
-  async #decideHeartbeat(request: requests.HeartbeatRequest): Promise<void> {
+  async #decideHeartbeat(request: HeartbeatRequest): Promise<void> {
     const { nodeId, logs = [] } = request
     // Two changes of one partition cannot be computed from the same image.
     const reports = [...new Map(logs.map((report) => [`${report.topicId}-${report.partition}`, report])).values()]

@@ -1,67 +1,38 @@
 /** Topics, settings, nodes and the quorum. */
-import { CODECS } from '../../controller/requests/request-codec.ts'
+import { decodeRequest, encodeResponse } from '../../controller/requests/request-codec.ts'
+import type { ControllerCall, RequestOf, ResponseOf, WireRequestOf, WireResponseOf } from '../../controller/requests/requests.ts'
+import type { RequestContext } from '../access/request-context.ts'
 import { ALTER_CONFIGS, CREATE, DESCRIBE_CONFIGS, INIT_PRODUCER, NONE, cluster, topic } from '../access/required-permissions.ts'
 import type { Broker } from '../broker.ts'
 import type { MethodTable } from '../records/method.ts'
 import { initProducer } from '../records/operations/produce.ts'
-import { alterConfigs, describeConfigs } from '../topics/operations/configs.ts'
+import { alterConfigs } from '../topics/operations/configs.ts'
 import { alterNodes, alterQuorum, describeQuorum, electLeaders, listReassignments, reassign } from '../topics/operations/reassignments.ts'
 import { growUnlessTable } from '../records/operations/grow-tables.ts'
-import { createTopics, deleteTopics, describeCluster, describeTopics } from '../topics/operations/topics.ts'
-import { decodeDescribeConfigsRequest, encodeCluster, encodeConfigs, encodeTopics } from './cluster-codec.ts'
-import { coded, same } from './coded.ts'
+import { createTopics, deleteTopics } from '../topics/operations/topics.ts'
+import { clusterDescription, configDescriptions, topicDescriptions } from './cluster-descriptions.ts'
 
 export const CLUSTER_METHODS: MethodTable<Broker, 'Cluster'> = {
-  'Cluster/DescribeCluster': { permissions: NONE, run: coded(same, describeCluster, encodeCluster) },
-  'Cluster/DescribeTopics': { permissions: [topic('describe')], run: coded(same, describeTopics, encodeTopics) },
-  'Cluster/CreateTopics': {
-    permissions: CREATE,
-    reportsVersion: true,
-    run: coded(CODECS.createTopics.decodeRequest, createTopics, CODECS.createTopics.encodeResponse),
-  },
-  'Cluster/DeleteTopics': {
-    permissions: [topic('delete')],
-    reportsVersion: true,
-    run: coded(CODECS.deleteTopics.decodeRequest, deleteTopics, CODECS.deleteTopics.encodeResponse),
-  },
-  'Cluster/GrowTopics': {
-    permissions: [topic('alter')],
-    reportsVersion: true,
-    run: coded(CODECS.growTopics.decodeRequest, growUnlessTable, CODECS.growTopics.encodeResponse),
-  },
-  'Cluster/DescribeConfigs': { permissions: DESCRIBE_CONFIGS, run: coded(decodeDescribeConfigsRequest, describeConfigs, encodeConfigs) },
-  'Cluster/AlterConfigs': {
-    permissions: ALTER_CONFIGS,
-    reportsVersion: true,
-    run: coded(CODECS.alterConfigs.decodeRequest, alterConfigs, CODECS.alterConfigs.encodeResponse),
-  },
+  'Cluster/DescribeCluster': { permissions: NONE, run: clusterDescription },
+  'Cluster/DescribeTopics': { permissions: [topic('describe')], run: topicDescriptions },
+  'Cluster/CreateTopics': { permissions: CREATE, reportsVersion: true, run: controllerCall('createTopics', createTopics) },
+  'Cluster/DeleteTopics': { permissions: [topic('delete')], reportsVersion: true, run: controllerCall('deleteTopics', deleteTopics) },
+  'Cluster/GrowTopics': { permissions: [topic('alter')], reportsVersion: true, run: controllerCall('growTopics', growUnlessTable) },
+  'Cluster/DescribeConfigs': { permissions: DESCRIBE_CONFIGS, run: configDescriptions },
+  'Cluster/AlterConfigs': { permissions: ALTER_CONFIGS, reportsVersion: true, run: controllerCall('alterConfigs', alterConfigs) },
   'Cluster/InitProducer': { permissions: INIT_PRODUCER, run: initProducer },
-  'Cluster/ElectLeaders': {
-    permissions: [cluster('alter')],
-    reportsVersion: true,
-    run: coded(CODECS.electLeaders.decodeRequest, electLeaders, CODECS.electLeaders.encodeResponse),
-  },
-  'Cluster/Reassign': {
-    permissions: [cluster('alter')],
-    reportsVersion: true,
-    run: coded(CODECS.reassign.decodeRequest, reassign, CODECS.reassign.encodeResponse),
-  },
-  'Cluster/ListReassignments': {
-    permissions: [cluster('describe')],
-    reportsVersion: true,
-    run: coded(CODECS.listReassignments.decodeRequest, listReassignments, CODECS.listReassignments.encodeResponse),
-  },
-  'Cluster/AlterNodes': {
-    permissions: [cluster('alter')],
-    reportsVersion: true,
-    run: coded(CODECS.alterNodes.decodeRequest, alterNodes, CODECS.alterNodes.encodeResponse),
-  },
-  'Cluster/DescribeQuorum': {
-    permissions: [cluster('describe')],
-    run: coded(CODECS.describeQuorum.decodeRequest, describeQuorum, CODECS.describeQuorum.encodeResponse),
-  },
-  'Cluster/AlterQuorum': {
-    permissions: [cluster('alter')],
-    run: coded(CODECS.alterQuorum.decodeRequest, alterQuorum, CODECS.alterQuorum.encodeResponse),
-  },
+  'Cluster/ElectLeaders': { permissions: [cluster('alter')], reportsVersion: true, run: controllerCall('electLeaders', electLeaders) },
+  'Cluster/Reassign': { permissions: [cluster('alter')], reportsVersion: true, run: controllerCall('reassign', reassign) },
+  'Cluster/ListReassignments': { permissions: [cluster('describe')], reportsVersion: true, run: listReassignments },
+  'Cluster/AlterNodes': { permissions: [cluster('alter')], reportsVersion: true, run: controllerCall('alterNodes', alterNodes) },
+  'Cluster/DescribeQuorum': { permissions: [cluster('describe')], run: describeQuorum },
+  'Cluster/AlterQuorum': { permissions: [cluster('alter')], run: controllerCall('alterQuorum', alterQuorum) },
+}
+
+/** Serves an operation that takes and returns the controller's types. */
+function controllerCall<Call extends ControllerCall>(
+  call: Call,
+  operation: (context: RequestContext, broker: Broker, request: RequestOf<Call>) => Promise<ResponseOf<Call>>,
+): (context: RequestContext, broker: Broker, message: WireRequestOf<Call>) => Promise<WireResponseOf<Call>> {
+  return async (context, broker, message) => encodeResponse(call, await operation(context, broker, decodeRequest(call, message)))
 }

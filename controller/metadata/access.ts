@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { AccessRecord, type MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { existingUserError, SCRAM_MECHANISMS } from '../../protocol/scram.ts'
-import type { AlterAccessRequest } from '../requests/requests.ts'
+import type { RequestOf } from '../requests/requests.ts'
 import type { AccessChange, AccessEntry } from './access-entry.ts'
 import { targetOwnerMarks } from './dead-letter-targets.ts'
 import type { Decision } from './decision.ts'
@@ -44,7 +44,7 @@ export function isSameEntry(one: AccessEntry | undefined, other: AccessEntry | u
 }
 
 /** Sets and removes credentials, tokens, ACLs and quotas atomically. Throws `LIMIT_EXCEEDED` if there would be too many entries. */
-export function alterAccess(image: MetadataImage, request: AlterAccessRequest): Decision<Record<string, never>> {
+export function alterAccess(image: MetadataImage, request: RequestOf<'alterAccess'>): Decision<Record<string, never>> {
   const { records, removedUsers, keepsPasswords } = request
   if (keepsPasswords) checkPasswordsKept(image, records)
   const deleted = new Set(removedUsers)

@@ -2,14 +2,14 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { machineCount } from './machines.ts'
-import type { AlterNode, AlterNodeResult, AlterNodesRequest, AlterNodesResponse } from '../requests/requests.ts'
+import type { AlterNode, AlterNodeResult, RequestOf, ResponseOf } from '../requests/requests.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import type { MetadataImage } from './image.ts'
 import { checkUnchanged, existingNode, targetReplicas } from './lookup.ts'
 import { setDraining } from './node-states.ts'
 import { nextMoveThrottle } from './throttles.ts'
 
-export function alterNodes(image: MetadataImage, request: AlterNodesRequest): Decision<AlterNodesResponse> {
+export function alterNodes(image: MetadataImage, request: RequestOf<'alterNodes'>): Decision<ResponseOf<'alterNodes'>> {
   const records: MetadataRecord[] = []
   const checkUnique = repeatChecker(
     'node',

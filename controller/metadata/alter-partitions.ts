@@ -1,14 +1,14 @@
 /** Validates and applies the ISR changes that partition leaders request. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord, PartitionRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import type { AlterPartition, AlterPartitionResult, AlterPartitionsRequest, AlterPartitionsResponse } from '../requests/requests.ts'
+import type { AlterPartition, AlterPartitionResult, RequestOf, ResponseOf } from '../requests/requests.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import { type MetadataImage, type PartitionMetadata, partitionRecord, type TopicMetadata } from './image.ts'
 import { requiredIsrSize, topicById } from './lookup.ts'
 import { checkCluster, requireCurrentIncarnation } from './nodes.ts'
 import { changePartition, nodeStates } from './partition-change.ts'
 
-export function alterPartitions(image: MetadataImage, request: AlterPartitionsRequest): Decision<AlterPartitionsResponse> {
+export function alterPartitions(image: MetadataImage, request: RequestOf<'alterPartitions'>): Decision<ResponseOf<'alterPartitions'>> {
   checkCluster(image, request.clusterId)
   const node = requireCurrentIncarnation(image, request.nodeId, request.nodeEpoch)
   if (node.fenced) throw new TidemarkError('FENCED_NODE_EPOCH', `node ${node.nodeId} is fenced and cannot change an ISR`)

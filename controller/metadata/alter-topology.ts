@@ -1,11 +1,7 @@
 /** Decides a change to the topology, including the automatic deletions that follow from it. Every change is idempotent. Pure. */
-import type {
-  AlterTopologyRequest,
-  AlterTopologyResponse,
-  TopologyChange,
-  TopologyResult,
-} from '../../protocol/gen/tidemark/v1/controller.ts'
+import type { AlterTopologyResponse, TopologyChange, TopologyResult } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import type { RequestOf } from '../requests/requests.ts'
 import type { StoredBinding, StoredConsumer, StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
 import { applyBatch } from './apply.ts'
 import type { Decision } from './decision.ts'
@@ -19,7 +15,7 @@ import { consumersOf, findExchange, findQueue, queueTopicProblem } from './topol
 type Refusal = TopologyResult | undefined
 type ChangeOptions = Partial<Omit<TopologyChange, 'record'>>
 
-export function alterTopology(image: MetadataImage, { changes }: AlterTopologyRequest): Decision<AlterTopologyResponse> {
+export function alterTopology(image: MetadataImage, { changes }: RequestOf<'alterTopology'>): Decision<AlterTopologyResponse> {
   const draft = new TopologyDraft(image)
   const results = changes.map(({ record, ...options }) => {
     if (record?.entry === undefined) throw refusal('INVALID_REQUEST', 'a change has no topology entry')

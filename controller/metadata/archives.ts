@@ -9,7 +9,7 @@ import type { ArchiveCommit } from '../../protocol/gen/tidemark/v1/controller.ts
 import type { ArchiveState, MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { mergeGaps } from '../../protocol/records/offset-gaps.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
-import type { CommitArchivesRequest, CommitArchivesResponse } from '../requests/requests.ts'
+import type { CommitArchivesResponse, RequestOf } from '../requests/requests.ts'
 import { type Decision, decideEntry } from './decision.ts'
 import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import { type MetadataImage, partitionRecord, type TopicMetadata } from './image.ts'
@@ -55,7 +55,7 @@ export function archiveRecord(topicId: string, partition: number, state: Archive
   return { record: { $case: 'archive', value: { topicId, partition, state } } }
 }
 
-export function commitArchives(image: MetadataImage, { nodeId, commits }: CommitArchivesRequest): Decision<CommitArchivesResponse> {
+export function commitArchives(image: MetadataImage, { nodeId, commits }: RequestOf<'commitArchives'>): Decision<CommitArchivesResponse> {
   const records = [...raiseFeatureLevel(image, levelOf('archive')).records]
   /** The states that earlier commits of this request have produced. */
   const changed = new Map<string, ArchiveState | undefined>()

@@ -7,7 +7,7 @@ import { keptSetting } from '../../protocol/settings/kept-settings.ts'
 import { validateGroupId } from '../../protocol/naming/names.ts'
 import { storedSpelling } from '../../protocol/settings/setting-spellings.ts'
 import { checkTopicConfig, keepsUnfinishedJobs, topicSetting } from '../../protocol/settings/topic-config.ts'
-import type { AlterConfig, AlterConfigResult, AlterConfigsRequest, AlterConfigsResponse } from '../requests/requests.ts'
+import type { AlterConfig, AlterConfigResult, RequestOf, ResponseOf } from '../requests/requests.ts'
 import { applyBatch } from './apply.ts'
 import { checkCompactable } from './archives.ts'
 import { checkSettingsSupported, configRecord, implicitMinIsrRecord, isConsumerSetting, withRequiredLevel } from './config-records.ts'
@@ -30,7 +30,7 @@ export const CONFIG_TEXT_MAX_LENGTH = 256
 /** Maximum characters of a list of throttled replicas, or of SQS tags: the longest string that Kafka's protocol can carry. */
 export const REPLICA_LIST_MAX_LENGTH = 32_767
 
-export function alterConfigs(image: MetadataImage, request: AlterConfigsRequest): Decision<AlterConfigsResponse> {
+export function alterConfigs(image: MetadataImage, request: RequestOf<'alterConfigs'>): Decision<ResponseOf<'alterConfigs'>> {
   const records: MetadataRecord[] = []
   const targets = new TargetChanges(image, request.owner)
   const checkerOf = (scope: string, noun: string): ((name: string) => void) =>

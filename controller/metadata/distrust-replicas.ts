@@ -1,14 +1,14 @@
 /** Removes replicas that are corrupt or have lost records from the ISR and from the eligible leader replicas (ELR). Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import type { DistrustedReplica, DistrustReplicaResult, DistrustReplicasRequest, DistrustReplicasResponse } from '../requests/requests.ts'
+import type { DistrustReplicaResult, DistrustedReplica, RequestOf, ResponseOf } from '../requests/requests.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import type { MetadataImage } from './image.ts'
 import { topicById } from './lookup.ts'
 import { checkCluster, requireCurrentIncarnation } from './nodes.ts'
 import { changePartition, nodeStates } from './partition-change.ts'
 
-export function distrustReplicas(image: MetadataImage, request: DistrustReplicasRequest): Decision<DistrustReplicasResponse> {
+export function distrustReplicas(image: MetadataImage, request: RequestOf<'distrustReplicas'>): Decision<ResponseOf<'distrustReplicas'>> {
   checkCluster(image, request.clusterId)
   const { nodeId } = requireCurrentIncarnation(image, request.nodeId, request.nodeEpoch)
   const records: MetadataRecord[] = []

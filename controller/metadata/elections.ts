@@ -1,7 +1,7 @@
 /** Leader elections requested by an operator. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord, PartitionRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import type { ElectLeaderResult, ElectLeadersRequest, ElectLeadersResponse } from '../requests/requests.ts'
+import type { ElectLeaderResult, RequestOf, ResponseOf } from '../requests/requests.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import type { MetadataImage, PartitionMetadata, TopicMetadata } from './image.ts'
 import { chooseLeader, type ReportedLogsOf } from './log-comparison.ts'
@@ -16,10 +16,10 @@ interface Candidate {
 /** A request without topics applies to all, or to those in `among`. */
 export function electLeaders(
   image: MetadataImage,
-  { type: election, topics, asOfVersion }: ElectLeadersRequest,
+  { type: election, topics, asOfVersion }: RequestOf<'electLeaders'>,
   logsOf?: ReportedLogsOf,
   among: readonly string[] = [...image.topics.keys()],
-): Decision<ElectLeadersResponse> {
+): Decision<ResponseOf<'electLeaders'>> {
   if (election === undefined) throw new TidemarkError('INVALID_REQUEST', 'unknown election type')
   const nodes = nodeStates(image)
   const records: MetadataRecord[] = []

@@ -3,7 +3,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { isUuid } from '../../protocol/naming/ids.ts'
 import { FEATURE_LEVEL_MIN } from '../../protocol/version.ts'
 import { CORES_MAX, nodeCountFor } from './machines.ts'
-import type { HeartbeatRequest, NodeIncarnation, ProducerIdBlock, RegisterNodeRequest, RegisterNodeResponse } from '../requests/requests.ts'
+import type { HeartbeatRequest, NodeIncarnation, RegisterNodeRequest, ResponseOf } from '../requests/requests.ts'
 import type { Decision } from './decision.ts'
 import { checkNodeLevel } from './feature-levels.ts'
 import type { MetadataImage, NodeMetadata } from './image.ts'
@@ -43,7 +43,7 @@ export function registerNode(
   image: MetadataImage,
   request: RegisterNodeRequest,
   isAlive: (nodeId: number) => boolean,
-): Decision<RegisterNodeResponse> {
+): Decision<ResponseOf<'registerNode'>> {
   const { clusterId, cleanShutdownEpoch: _epoch, imageOf: _image, machineNodeCount: _count, ...registration } = request
   checkRegistration(request)
   checkCluster(image, clusterId)
@@ -106,7 +106,10 @@ export function heartbeat(image: MetadataImage, request: HeartbeatRequest): Deci
 }
 
 /** Allocates a block of unused producer ids. */
-export function allocateProducerIds(image: MetadataImage, { clusterId, nodeId, nodeEpoch }: NodeIncarnation): Decision<ProducerIdBlock> {
+export function allocateProducerIds(
+  image: MetadataImage,
+  { clusterId, nodeId, nodeEpoch }: NodeIncarnation,
+): Decision<ResponseOf<'allocateProducerIds'>> {
   checkCluster(image, clusterId)
   requireCurrentIncarnation(image, nodeId, nodeEpoch)
   const firstProducerId = image.nextProducerId

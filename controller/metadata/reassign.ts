@@ -12,13 +12,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { machinesIn } from './machines.ts'
-import type {
-  ListReassignmentsResponse,
-  ReassignPartition,
-  ReassignRequest,
-  ReassignResponse,
-  ReassignResult,
-} from '../requests/requests.ts'
+import type { ReassignPartition, ReassignResult, RequestOf, ResponseOf } from '../requests/requests.ts'
 import { applyBatch } from './apply.ts'
 import { setMinIsr } from './configs.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
@@ -29,7 +23,7 @@ import { changePartition, nodeStates, type PartitionUpdate } from './partition-c
 import { nextMoveThrottle, reassignmentRateOf } from './throttles.ts'
 import { REPLICAS_USUAL } from './topic-defaults.ts'
 
-export function reassign(image: MetadataImage, request: ReassignRequest): Decision<ReassignResponse> {
+export function reassign(image: MetadataImage, request: RequestOf<'reassign'>): Decision<ResponseOf<'reassign'>> {
   const chosen = request.choice && chooseReplicas(image, request.choice)
   const records: MetadataRecord[] = chosen?.records ?? []
   const nodes = nodeStates(image)
@@ -77,7 +71,7 @@ function chosenFactorRecords(
   return isChosen && !topic.internal && topic.hasDefaultReplicas !== false ? supportedDefaultReplicas(image, topic.topicId, false) : []
 }
 
-export function listReassignments(image: MetadataImage): ListReassignmentsResponse {
+export function listReassignments(image: MetadataImage): ResponseOf<'listReassignments'> {
   const topics = [...image.topics.values()].sort((a, b) => (a.name < b.name ? -1 : 1))
   const partitions = topics.flatMap((topic) =>
     topic.partitions.flatMap((state, partition) =>

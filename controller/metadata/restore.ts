@@ -1,7 +1,9 @@
 /** Adds topics and other metadata from an archive. Whatever the cluster already has is kept, so a request can be repeated. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { RestoredTopic, RestoreMetadataRequest } from '../../protocol/gen/tidemark/v1/controller.ts'
+import type { RestoredTopic } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import type { Internal } from '../../protocol/grpc/entry-errors.ts'
+import type { RequestOf } from '../requests/requests.ts'
 import { isInternalTopic } from '../../protocol/naming/internal-topics.ts'
 import { accessKey } from './access.ts'
 import { applyBatch } from './apply.ts'
@@ -15,7 +17,7 @@ import { createTopics } from './topics.ts'
 import { mirrorRecord, topicMirrorRecord } from './mirror-state.ts'
 import { findEntry } from './topology.ts'
 
-export function restoreMetadata(image: MetadataImage, request: RestoreMetadataRequest): Decision<Record<string, never>> {
+export function restoreMetadata(image: MetadataImage, request: RequestOf<'restoreMetadata'>): Decision<Record<string, never>> {
   const topics = request.topics.filter(({ topicId }) => !image.topicNamesById.has(topicId))
   const first = [
     ...raiseFeatureLevel(image, levelOf(topics.some(({ deadLetters }) => deadLetters !== undefined) ? 'sqs' : 'archive')).records,
@@ -77,7 +79,7 @@ function missingRecords(image: MetadataImage, restored: MetadataRecord): Metadat
   }
 }
 
-function topicRecords(image: MetadataImage, topics: readonly RestoredTopic[]): MetadataRecord[] {
+function topicRecords(image: MetadataImage, topics: readonly Internal<RestoredTopic>[]): MetadataRecord[] {
   const requested = topics.map(({ name, replicas, configs, partitions }) => ({
     name,
     replicas,

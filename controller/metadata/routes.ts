@@ -1,7 +1,7 @@
 /** Route definitions in the cluster metadata. Pure. */
 import { type MetadataRecord, StoredRoute } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { findPath, type Hop } from '../../protocol/jobs/route-paths.ts'
-import type { AlterRouteRequest } from '../requests/requests.ts'
+import type { RequestOf } from '../requests/requests.ts'
 import { linksByTarget } from './dead-letter-targets.ts'
 import type { Decision } from './decision.ts'
 import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
@@ -14,7 +14,7 @@ export type { StoredRoute } from '../../protocol/gen/tidemark/v1/metadata.ts'
 export const ROUTES_MAX = 1000
 
 /** Creates, updates or deletes a route. Throws `INVALID_UPDATE_VERSION` if its current state is not `before`. */
-export function alterRoute(image: MetadataImage, request: AlterRouteRequest): Decision<Record<string, never>> {
+export function alterRoute(image: MetadataImage, request: RequestOf<'alterRoute'>): Decision<Record<string, never>> {
   const { name, before, after } = request
   if (isApplied('route', StoredRoute, image.routes, request)) return { records: [], response: {} }
   if (before === undefined && after !== undefined) checkNewRoute(image, after)

@@ -11,11 +11,10 @@ import { placementNodes, placeReplicas } from './placement.ts'
 import type {
   CreateTopic,
   CreateTopicResult,
-  CreateTopicsRequest,
-  CreateTopicsResponse,
   DeleteTopicsRequest,
   GrowTopic,
-  GrowTopicsRequest,
+  RequestOf,
+  ResponseOf,
   TopicResult,
   TopicResults,
 } from '../requests/requests.ts'
@@ -56,7 +55,11 @@ export function clusterPartitionsMax(image: MetadataImage): number {
   return Math.min(LARGE_CLUSTER_PARTITIONS_MAX, Math.max(CLUSTER_PARTITIONS_MAX, PARTITIONS_PER_BROKER * undrainedBrokers(image).length))
 }
 
-export function createTopics(image: MetadataImage, request: CreateTopicsRequest, context: CreateContext): Decision<CreateTopicsResponse> {
+export function createTopics(
+  image: MetadataImage,
+  request: RequestOf<'createTopics'>,
+  context: CreateContext,
+): Decision<ResponseOf<'createTopics'>> {
   const plan = new Plan(image)
   const targets = context.isRestore ? undefined : new TargetChanges(image, request.owner)
   const checkUnique = repeatChecker(
@@ -98,7 +101,7 @@ export function deleteTopics(image: MetadataImage, request: DeleteTopicsRequest)
   return { records, response: { topics } }
 }
 
-export function growTopics(image: MetadataImage, request: GrowTopicsRequest): Decision<TopicResults> {
+export function growTopics(image: MetadataImage, request: RequestOf<'growTopics'>): Decision<TopicResults> {
   const plan = new Plan(image)
   const requested = new Map(request.topics.map((topic) => [topic.name, topic]))
   const topics = decideByName(

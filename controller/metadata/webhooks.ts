@@ -1,6 +1,6 @@
 /** Webhook definitions in the cluster metadata, where they are stored as push subscriptions. Pure. */
 import { type MetadataRecord, StoredSubscription } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import type { AlterPushRequest } from '../requests/requests.ts'
+import type { RequestOf } from '../requests/requests.ts'
 import type { Decision } from './decision.ts'
 import type { MetadataImage } from './image.ts'
 import { checkResourceName, isApplied, refusal, sortedByName } from './named-resources.ts'
@@ -14,7 +14,7 @@ export const WEBHOOKS_MAX = 10_000
  * Creates, updates or deletes a webhook. Throws `INVALID_UPDATE_VERSION` if its current state is not `before`, or `LIMIT_EXCEEDED` if the
  * cluster has too many webhooks.
  */
-export function alterPush(image: MetadataImage, request: AlterPushRequest): Decision<Record<string, never>> {
+export function alterPush(image: MetadataImage, request: RequestOf<'alterPush'>): Decision<Record<string, never>> {
   const { pushes } = image
   const { name, before, after } = request
   if (isApplied('webhook', StoredSubscription, pushes, request)) return { records: [], response: {} }

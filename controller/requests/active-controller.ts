@@ -11,8 +11,8 @@ import type { Runtime } from '../../runtime/runtime.ts'
 import type { Controller } from '../controller.ts'
 import type { MetadataView } from '../feed/metadata-view.ts'
 import type { PeerAddress, PeerChannels, UnaryResult } from '../peers/peer-channels.ts'
-import { CODECS, methodOf, type WireRequestOf, type WireResponseOf } from './request-codec.ts'
-import type { ControllerCall, RequestOf, ResponseOf } from './requests.ts'
+import { decodeResponse, encodeRequest, methodOf } from './request-codec.ts'
+import type { ControllerCall, RequestOf, ResponseOf, WireRequestOf, WireResponseOf } from './requests.ts'
 
 /** Timeout for client and admin requests. */
 const CALL_TIMEOUT_MS = 10_000
@@ -103,8 +103,7 @@ export class ActiveController {
       return handler.call(local, request, options.signal)
     }
     if (options.isForwarded) throw new TidemarkError('NOT_CONTROLLER', 'this node is not a controller', { outcome: 'failed' })
-    const { encodeRequest, decodeResponse } = CODECS[call]
-    return decodeResponse(await this.#forward(call, encodeRequest(request), options))
+    return decodeResponse(call, await this.#forward(call, encodeRequest(call, request), options))
   }
 
   async #forward<Call extends ControllerCall>(

@@ -1,289 +1,132 @@
-/**
- * Converts the requests and responses of `requests.ts` to and from their protobuf types. It is used both by nodes that forward requests and
- * by the services that handle them.
- *
- * Values that have the same shape in both forms are passed through without copying.
- */
+/** Converts the requests and responses of `requests.ts` to and from their messages, for forwarding nodes and for the services. */
 import type { MethodDefinition } from '@grpc/grpc-js'
-import { fromErrorDetail, toErrorDetail } from '../../protocol/grpc/error-wire.ts'
-import type { TidemarkError } from '../../protocol/errors.ts'
-import {
-  ClusterService,
-  ConfigScope,
-  ElectionType,
-  NodeAction,
-  QuorumAction,
-  type ReplicaPlaces,
-} from '../../protocol/gen/tidemark/v1/cluster.ts'
+import { ClusterService, ConfigScope, ElectionType, NodeAction, QuorumAction } from '../../protocol/gen/tidemark/v1/cluster.ts'
+import type { ConfigResource as ResourceMessage, ReplicaPlaces } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { ControllerService } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
-import type {
-  AlterConfigResult,
-  ConfigResource,
-  ControllerCall,
-  ControllerCalls,
-  CreateTopic,
-  RequestOf,
-  ResponseOf,
-  TopicResults,
-} from './requests.ts'
+import { decodeErrors, encodeErrors, type Internal } from '../../protocol/grpc/entry-errors.ts'
+import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
+import type { ConfigResource, ControllerCall, OwnRequests, RequestOf, ResponseOf, WireRequestOf, WireResponseOf } from './requests.ts'
 
 const METHODS = { ...ControllerService, ...ClusterService }
-
-export type WireRequestOf<Call extends ControllerCall> = ReturnType<(typeof METHODS)[Call]['requestDeserialize']>
-export type WireResponseOf<Call extends ControllerCall> = ReturnType<(typeof METHODS)[Call]['responseDeserialize']>
-
-interface Codec<Call extends ControllerCall> {
-  readonly encodeRequest: (request: RequestOf<Call>) => WireRequestOf<Call>
-  readonly decodeRequest: (request: WireRequestOf<Call>) => RequestOf<Call>
-  readonly encodeResponse: (response: ResponseOf<Call>) => WireResponseOf<Call>
-  /** Converts a protobuf response to the internal type. Throws the response's error if the whole call failed. */
-  readonly decodeResponse: (response: WireResponseOf<Call>) => ResponseOf<Call>
-}
 
 export function methodOf<Call extends ControllerCall>(call: Call): MethodDefinition<WireRequestOf<Call>, WireResponseOf<Call>> {
   return METHODS[call] as unknown as MethodDefinition<WireRequestOf<Call>, WireResponseOf<Call>>
 }
 
-/** Returns a gRPC handler that passes `call` to the method of the same name of a controller. */
-export function toWireHandler<Call extends ControllerCall>(
-  call: Call,
-  controller: () => ControllerCalls,
-): (request: WireRequestOf<Call>, signal: AbortSignal) => Promise<WireResponseOf<Call>> {
-  const { decodeRequest, encodeResponse }: Codec<Call> = CODECS[call]
-  return async (request, signal) => {
-    const local = controller()
-    const method = local[call] as (request: RequestOf<Call>, signal: AbortSignal) => Promise<ResponseOf<Call>>
-    return encodeResponse(await method.call(local, decodeRequest(request), signal))
-  }
+export function encodeRequest<Call extends ControllerCall>(call: Call, request: RequestOf<Call>): WireRequestOf<Call> {
+  return (codecOf(call)?.encodeRequest(request) ?? request) as WireRequestOf<Call>
 }
 
-/** The default codec. The compiler rejects it where the two forms of a message differ, so a codec overrides only those conversions. */
-const PASS_THROUGH = { encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: same }
+export function decodeRequest<Call extends ControllerCall>(call: Call, message: WireRequestOf<Call>): RequestOf<Call> {
+  return (codecOf(call)?.decodeRequest?.(message) ?? message) as RequestOf<Call>
+}
 
-/** The default codec for a response that has an `error` field for the whole call. */
-const WITH_ERROR_FIELD = { ...PASS_THROUGH, encodeResponse: withoutError, decodeResponse: throwIfError }
+export function encodeResponse<Call extends ControllerCall>(call: Call, response: ResponseOf<Call>): WireResponseOf<Call> {
+  return encodeErrors<object>(codecOf(call)?.encodeResponse?.(response) ?? response) as WireResponseOf<Call>
+}
 
-export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
-  alterMirror: PASS_THROUGH,
-  alterRoute: PASS_THROUGH,
-  alterTopology: PASS_THROUGH,
-  describeQuorum: PASS_THROUGH,
-  listReassignments: PASS_THROUGH,
-  raiseFeatureLevel: PASS_THROUGH,
-  allocateSchemaId: PASS_THROUGH,
-  readMetadataVersion: PASS_THROUGH,
-  restoreMetadata: PASS_THROUGH,
-  allocateProducerIds: WITH_ERROR_FIELD,
-  alterAccess: WITH_ERROR_FIELD,
-  alterPush: WITH_ERROR_FIELD,
-  registerNode: WITH_ERROR_FIELD,
-  heartbeat: {
-    ...WITH_ERROR_FIELD,
-    encodeRequest: ({ logs = [], unreachable = [], ...request }) => ({ ...request, logs: same(logs), unreachable: same(unreachable) }),
-  },
-  alterPartitions: {
-    ...PASS_THROUGH,
-    encodeResponse: ({ partitions }) => ({ error: undefined, partitions: partitions.map(encodeEntry) }),
-    decodeResponse: (response) => ({ partitions: throwIfError(response).partitions.map(decodeEntry) }),
-  },
-  distrustReplicas: {
-    ...PASS_THROUGH,
-    encodeResponse: ({ replicas }) => ({ error: undefined, replicas: replicas.map(encodeEntry) }),
-    decodeResponse: (response) => ({ replicas: throwIfError(response).replicas.map(decodeEntry) }),
-  },
-  commitArchives: {
-    ...PASS_THROUGH,
-    encodeResponse: ({ results }) => ({ results: results.map(encodeEntry) }),
-    decodeResponse: ({ results }) => ({ results: results.map(decodeEntry) }),
-  },
+/** Throws the message's error if the whole call failed. */
+export function decodeResponse<Call extends ControllerCall>(call: Call, message: WireResponseOf<Call>): ResponseOf<Call> {
+  const { error } = message as { readonly error?: ErrorDetail }
+  if (error !== undefined && call !== 'alterQuorum') throw fromErrorDetail(error)
+  const response = decodeErrors(message)
+  return (codecOf(call)?.decodeResponse?.(response) ?? response) as ResponseOf<Call>
+}
 
+/** Converts everything but the errors. An omitted function means that the message needs no change. */
+interface Codec<Call extends ControllerCall> {
+  encodeRequest(request: RequestOf<Call>): Internal<WireRequestOf<Call>>
+  decodeRequest?(message: WireRequestOf<Call>): RequestOf<Call>
+  encodeResponse?(response: ResponseOf<Call>): Internal<WireResponseOf<Call>>
+  decodeResponse?(message: Internal<WireResponseOf<Call>>): ResponseOf<Call>
+}
+
+function codecOf<Call extends ControllerCall>(call: Call): Codec<Call> | undefined {
+  return (CODECS as Record<string, unknown>)[call] as Codec<Call> | undefined
+}
+
+const CODECS: { readonly [Call in keyof OwnRequests]: Codec<Call> } = {
+  heartbeat: { encodeRequest: ({ logs = [], unreachable = [], ...request }) => ({ ...request, logs, unreachable }) },
   createTopics: {
     encodeRequest: ({ topics, ...request }) => ({
       ...request,
-      topics: topics.map(({ partitions = 0, replicas = 0, places, ...topic }) => ({
-        ...topic,
-        partitions,
-        replicas,
-        places: encodePlaces(places),
-      })),
+      topics: topics.map(({ partitions = 0, replicas = 0, ...topic }) => ({ ...encodePlaces(topic), partitions, replicas })),
     }),
     decodeRequest: ({ topics, ...request }) => ({
       ...request,
-      topics: topics.map(({ partitions, replicas, places, ...topic }) => ({
-        ...topic,
-        partitions: partitions || undefined,
-        replicas: replicas || undefined,
-        places: decodePlaces(places),
-      })),
+      topics: topics.map((one) => ({ ...decodePlaces(one), partitions: one.partitions || undefined, replicas: one.replicas || undefined })),
     }),
     encodeResponse: ({ topics }) => ({
-      topics: topics.map(({ name, error, topicId = '', partitions = 0, replicas = 0 }) => ({
-        name,
-        error: toErrorDetail(error),
-        topicId: Buffer.from(topicId, 'base64url'),
-        partitions,
-        replicas,
-      })),
+      topics: topics.map((one) => ({ partitions: 0, replicas: 0, ...one, topicId: Buffer.from(one.topicId ?? '', 'base64url') })),
     }),
     decodeResponse: ({ topics }) => ({
-      topics: topics.map(({ name, error, topicId, partitions, replicas }) =>
-        error === undefined
-          ? { name, error, topicId: topicId.toString('base64url'), partitions, replicas }
-          : { name, error: fromErrorDetail(error) },
+      topics: topics.map((one) =>
+        one.error ? { name: one.name, error: one.error } : { ...one, topicId: one.topicId.toString('base64url') },
       ),
     }),
   },
-  deleteTopics: {
-    encodeRequest: ({ names, asOfVersion = 0, finalUploads }) => ({ names: same(names), asOfVersion, finalUploads }),
-    decodeRequest: same,
-    encodeResponse: encodeTopicResults,
-    decodeResponse: decodeTopicResults,
-  },
+  deleteTopics: { encodeRequest: ({ asOfVersion = 0, ...request }) => ({ ...request, asOfVersion }) },
   growTopics: {
-    encodeRequest: ({ topics, validateOnly, asOfVersion = 0 }) => ({
-      topics: topics.map(({ places, ...topic }) => ({ ...topic, places: encodePlaces(places) })),
-      validateOnly,
-      asOfVersion,
-    }),
-    decodeRequest: ({ topics, ...request }) => ({
-      ...request,
-      topics: topics.map(({ places, ...topic }) => ({ ...topic, places: decodePlaces(places) })),
-    }),
-    encodeResponse: encodeTopicResults,
-    decodeResponse: decodeTopicResults,
+    encodeRequest: ({ topics, asOfVersion = 0, ...request }) => ({ ...request, asOfVersion, topics: topics.map(encodePlaces) }),
+    decodeRequest: ({ topics, ...request }) => ({ ...request, topics: topics.map(decodePlaces) }),
   },
   alterConfigs: {
-    encodeRequest: ({ resources, validateOnly, asOfVersion = 0, owner }) => ({
-      owner,
-      resources: resources.map(({ resource, set, reset }) => ({
-        resource: resource && encodeResource(resource),
-        set: same(set),
-        reset: same(reset),
-      })),
-      validateOnly,
-      asOfVersion,
-    }),
-    decodeRequest: ({ resources, ...request }) => ({
-      ...request,
-      resources: resources.map(({ resource, ...changes }) => ({ ...changes, resource: resource && decodeResource(resource) })),
-    }),
-    encodeResponse: ({ resources }) => ({
-      resources: resources.map(({ resource, error }) => ({ resource: resource && encodeResource(resource), error: toErrorDetail(error) })),
-    }),
-    decodeResponse: ({ resources }) => ({
-      resources: resources.map(
-        ({ resource, error }): AlterConfigResult => ({ resource: resource && decodeResource(resource), error: fromErrorDetail(error) }),
-      ),
-    }),
+    encodeRequest: ({ resources, asOfVersion = 0, ...request }) => ({ ...request, asOfVersion, resources: resources.map(encodeScope) }),
+    decodeRequest: ({ resources, ...request }) => ({ ...request, resources: resources.map(decodeScope) }),
+    encodeResponse: ({ resources }) => ({ resources: resources.map(encodeScope) }),
+    decodeResponse: ({ resources }) => ({ resources: resources.map(decodeScope) }),
   },
-
   electLeaders: {
-    encodeRequest: ({ type, topics, ...request }) => ({
-      ...request,
-      type: type === undefined ? (UNKNOWN as ElectionType) : ELECTION_TYPES[type],
-      topics: same(topics),
-    }),
-    decodeRequest: ({ type, ...request }) => ({ ...request, type: decodeName(ELECTION_TYPES, type) }),
-    encodeResponse: ({ partitions }) => ({ partitions: partitions.map(encodeEntry) }),
-    decodeResponse: ({ partitions }) => ({ partitions: partitions.map(decodeEntry) }),
-  },
-  reassign: {
-    ...PASS_THROUGH,
-    encodeResponse: ({ partitions, ...rest }) => ({ ...rest, partitions: partitions.map(encodeEntry) }),
-    decodeResponse: ({ partitions, ...rest }) => ({ ...rest, partitions: partitions.map(decodeEntry) }),
+    encodeRequest: (request) => ({ ...request, type: encodeName(ElectionType, request.type) }),
+    decodeRequest: (request) => ({ ...request, type: decodeName(ElectionType, request.type) }),
   },
   alterNodes: {
-    encodeRequest: ({ nodes, ...request }) => ({
+    encodeRequest: (request) => ({
       ...request,
-      nodes: nodes.map(({ action, ...node }) => ({
-        ...node,
-        action: action === undefined ? NodeAction.UNSPECIFIED : NODE_ACTIONS[action],
-      })),
+      nodes: request.nodes.map((one) => ({ ...one, action: encodeName(NodeAction, one.action) })),
     }),
-    decodeRequest: ({ nodes, ...request }) => ({
+    decodeRequest: (request) => ({
       ...request,
-      nodes: nodes.map(({ action, ...node }) => ({ ...node, action: decodeName(NODE_ACTIONS, action) })),
+      nodes: request.nodes.map((one) => ({ ...one, action: decodeName(NodeAction, one.action) })),
     }),
-    encodeResponse: ({ nodes }) => ({ nodes: nodes.map(encodeEntry) }),
-    decodeResponse: ({ nodes }) => ({ nodes: nodes.map(decodeEntry) }),
   },
-
   alterQuorum: {
-    encodeRequest: ({ action, ...request }) => ({
-      ...request,
-      action: action === undefined ? QuorumAction.UNSPECIFIED : QUORUM_ACTIONS[action],
-    }),
-    decodeRequest: ({ action, ...request }) => ({ ...request, action: decodeName(QUORUM_ACTIONS, action) }),
-    encodeResponse: encodeEntry,
-    decodeResponse: decodeEntry,
+    encodeRequest: (request) => ({ ...request, action: encodeName(QuorumAction, request.action) }),
+    decodeRequest: (request) => ({ ...request, action: decodeName(QuorumAction, request.action) }),
   },
 }
 
-/** Removes `readonly` recursively. The generated protobuf types require mutable arrays, although encoding never modifies them. */
-type Mutable<Value> = Value extends Uint8Array ? Value : { -readonly [Key in keyof Value]: Mutable<Value[Key]> }
-
-function same<Value>(value: Value): Mutable<Value> {
-  return value as Mutable<Value>
+function encodePlaces<Topic extends { readonly places?: readonly (readonly number[])[] | undefined }>({ places = [], ...topic }: Topic) {
+  return { ...topic, places: places.map((nodeIds) => ({ nodeIds })) }
 }
 
-function withoutError<Response extends object>(response: Response): Omit<Response, 'error'> & { error: undefined } {
-  return { ...response, error: undefined }
+function decodePlaces<Topic extends { readonly places: readonly ReplicaPlaces[] }>({ places, ...topic }: Topic) {
+  return { ...topic, places: places.length === 0 ? undefined : places.map(({ nodeIds }) => nodeIds) }
 }
 
-function throwIfError<Response extends { readonly error: ErrorDetail | undefined }>({
-  error,
-  ...response
-}: Response): Omit<Response, 'error'> {
-  if (error !== undefined) throw fromErrorDetail(error)
-  return response
+function encodeScope<Entry extends { readonly resource: ConfigResource | undefined }>({ resource, ...entry }: Entry) {
+  return { ...entry, resource: resource && { name: resource.name, scope: encodeName(ConfigScope, resource.scope) } }
 }
 
-function encodeEntry<Entry extends { readonly error: TidemarkError | undefined }>(
-  entry: Entry,
-): Omit<Entry, 'error'> & { error: ErrorDetail | undefined } {
-  return { ...entry, error: toErrorDetail(entry.error) }
+function decodeScope<Entry extends { readonly resource: ResourceMessage | undefined }>({ resource, ...entry }: Entry) {
+  return { ...entry, resource: resource && decodeResource(resource) }
 }
 
-function decodeEntry<Entry extends { readonly error: ErrorDetail | undefined }>(
-  entry: Entry,
-): Omit<Entry, 'error'> & { error: TidemarkError | undefined } {
-  return { ...entry, error: fromErrorDetail(entry.error) }
+export function decodeResource({ scope, name }: ResourceMessage): ConfigResource {
+  return { scope: decodeName(ConfigScope, scope), name }
 }
 
-function encodePlaces(places: CreateTopic['places'] = []): ReplicaPlaces[] {
-  return places.map((nodeIds) => ({ nodeIds: [...nodeIds] }))
+type Enum = Readonly<Record<string, number>>
+type NameOf<Values> = Lowercase<Exclude<keyof Values & string, 'UNSPECIFIED'>>
+
+/** An unknown value becomes -1 in an enum whose 0 is a real member. */
+function encodeName<Values extends Enum>(values: Values, name: NameOf<Values> | undefined): Values[keyof Values] {
+  return (values[name?.toUpperCase() ?? 'UNSPECIFIED'] ?? -1) as Values[keyof Values]
 }
 
-function decodePlaces(places: readonly ReplicaPlaces[]): CreateTopic['places'] {
-  return places.length === 0 ? undefined : places.map(({ nodeIds }) => nodeIds)
-}
-
-function encodeTopicResults({ topics }: TopicResults): WireResponseOf<'deleteTopics'> {
-  return { topics: topics.map(encodeEntry) }
-}
-
-function decodeTopicResults({ topics }: WireResponseOf<'deleteTopics'>): TopicResults {
-  return { topics: topics.map(decodeEntry) }
-}
-
-/** The wire value for an unknown enum member, in enums where 0 is a real member. */
-const UNKNOWN = -1 as number
-
-const SCOPES = { topic: ConfigScope.TOPIC, node: ConfigScope.NODE, group: ConfigScope.GROUP, cluster: ConfigScope.CLUSTER }
-const ELECTION_TYPES = { preferred: ElectionType.PREFERRED, unclean: ElectionType.UNCLEAN }
-const NODE_ACTIONS = { drain: NodeAction.DRAIN, undrain: NodeAction.UNDRAIN, remove: NodeAction.REMOVE }
-const QUORUM_ACTIONS = { add: QuorumAction.ADD, remove: QuorumAction.REMOVE }
-
-/** Returns the name of a protobuf enum value, or undefined if this version does not know the value. */
-function decodeName<Name extends string>(values: Readonly<Record<Name, number>>, value: number): Name | undefined {
-  return (Object.keys(values) as Name[]).find((name) => values[name] === value)
-}
-
-function encodeResource({ scope, name }: ConfigResource): { scope: ConfigScope; name: string } {
-  return { scope: scope === undefined ? (UNKNOWN as ConfigScope) : SCOPES[scope], name }
-}
-
-export function decodeResource({ scope, name }: { scope: ConfigScope; name: string }): ConfigResource {
-  return { scope: decodeName(SCOPES, scope), name }
+/** Returns the lower-case name of an enum value, or undefined if it is unspecified or unknown to this version. */
+function decodeName<Values extends Enum>(values: Values, value: number): NameOf<Values> | undefined {
+  const name = Object.keys(values).find((key) => key !== 'UNSPECIFIED' && values[key] === value)
+  return name?.toLowerCase() as NameOf<Values> | undefined
 }

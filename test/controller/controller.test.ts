@@ -6,7 +6,7 @@ import type { MetadataDelta } from '../../controller/metadata/image.ts'
 import { openSingleVoterLog } from './single-voter-log.ts'
 import { WAITING_MAX } from '../../controller/requests/request-queue.ts'
 import { WAITERS_MAX } from '../../controller/feed/metadata-view.ts'
-import type { ProducerIdBlock } from '../../controller/requests/requests.ts'
+import type { ResponseOf } from '../../controller/requests/requests.ts'
 import { MetadataBatch } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { isUuid } from '../../protocol/naming/ids.ts'
 import { nodeRuntime } from '../../runtime/node.ts'
@@ -183,7 +183,7 @@ describe('Controller', () => {
 
   it('never allocates a producer id twice, even across restarts', async () => {
     const store = new MemoryStore()
-    const blocks: ProducerIdBlock[] = []
+    const blocks: ResponseOf<'allocateProducerIds'>[] = []
     for (let start = 0; start < 4; start++) {
       const controller = await startController(store)
       blocks.push(...(await Promise.all([1, 1, 1].map((nodeId) => controller.allocateProducerIds(runOf(controller.image, nodeId))))))

@@ -9,7 +9,7 @@ import { imageToSnapshot, lazySnapshot } from '../../controller/metadata/snapsho
 import { clusterPartitionsMax, createTopics } from '../../controller/metadata/topics.ts'
 import { MetadataView } from '../../controller/feed/metadata-view.ts'
 import { decodeSnapshot } from '../../controller/quorum/quorum-codec.ts'
-import type { CreateTopicsRequest } from '../../controller/requests/requests.ts'
+import type { RequestOf } from '../../controller/requests/requests.ts'
 import { RECORDS_PER_STEP, SnapshotEncoder } from '../../controller/quorum/snapshot-encoder.ts'
 import { MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/naming/internal-topics.ts'
@@ -24,7 +24,7 @@ it('the partition limit grows with the brokers', () => {
 
 it('a new internal topic has shards for all brokers, and an existing one keeps its shards', async () => {
   const view = new MetadataView(nodeTimers)
-  const send = async (_: string, request: CreateTopicsRequest) => {
+  const send = async (_: string, request: RequestOf<'createTopics'>) => {
     const { records, response } = createTopics(view.image, request, createContext())
     view.apply(view.image.version, { records: [...records] })
     return response

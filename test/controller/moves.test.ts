@@ -9,7 +9,7 @@ import { fenceNodes, startControlledShutdown, unfenceNode } from '../../controll
 import { targetReplicas } from '../../controller/metadata/lookup.ts'
 import { listReassignments, reassign } from '../../controller/metadata/reassign.ts'
 import { createTopics, growTopics } from '../../controller/metadata/topics.ts'
-import type { AlterNode, ElectLeadersRequest } from '../../controller/requests/requests.ts'
+import type { AlterNode, RequestOf } from '../../controller/requests/requests.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { clusterOf, commit, createContext, enter, withElections } from './fixtures.ts'
 
@@ -73,7 +73,7 @@ function inSync(image: MetadataImage, isr: number[]): MetadataImage {
   return commit(image, decision)
 }
 
-function elect(image: MetadataImage, type: ElectLeadersRequest['type'], topics = [{ topic: 'orders', partitions: [0] }]) {
+function elect(image: MetadataImage, type: RequestOf<'electLeaders'>['type'], topics = [{ topic: 'orders', partitions: [0] }]) {
   const decision = electLeaders(image, { type, topics })
   return { image: commit(image, decision), partitions: decision.response.partitions }
 }

@@ -4,7 +4,7 @@ import { applyBatch } from '../../controller/metadata/apply.ts'
 import { EMPTY_IMAGE, type MetadataImage } from '../../controller/metadata/image.ts'
 import { alterPush, type StoredSubscription } from '../../controller/metadata/webhooks.ts'
 import { imageFromSnapshot, imageToSnapshot } from '../../controller/metadata/snapshot.ts'
-import type { AlterPushRequest } from '../../controller/requests/requests.ts'
+import type { RequestOf } from '../../controller/requests/requests.ts'
 
 const BILLING: StoredSubscription = {
   name: 'billing',
@@ -24,7 +24,7 @@ const BILLING: StoredSubscription = {
   resumedMs: 0,
 }
 
-function altered(image: MetadataImage, request: Omit<AlterPushRequest, 'name'>): MetadataImage {
+function altered(image: MetadataImage, request: Omit<RequestOf<'alterPush'>, 'name'>): MetadataImage {
   return applyBatch(image, image.version, { records: [...alterPush(image, { name: 'billing', ...request }).records] }).image
 }
 

@@ -6,7 +6,7 @@ import type { ActiveController, SendOptions } from '../../../controller/requests
 import type { AccessRecord, Acl } from '../../../controller/metadata/access.ts'
 import { isRevocation, revokedUser } from '../../../controller/metadata/revoked-sessions.ts'
 import type { StoredSubscription } from '../../../controller/metadata/webhooks.ts'
-import type { AlterPushRequest, AlterRouteRequest, ControllerCall, RequestOf, ResponseOf } from '../../../controller/requests/requests.ts'
+import type { ControllerCall, RequestOf, ResponseOf } from '../../../controller/requests/requests.ts'
 import { clusterSetting } from '../../../protocol/settings/cluster-config.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import type { ReplicaChoice } from '../../../protocol/gen/tidemark/v1/cluster.ts'
@@ -148,7 +148,7 @@ function changesOfChoice({ topics, keep }: ReplicaChoice): Change[] {
   return topics.map((name) => ({ action: 'reassign', type: 'topic', name, details }))
 }
 
-function changeOfWebhook({ name, before, after }: AlterPushRequest): Change | undefined {
+function changeOfWebhook({ name, before, after }: RequestOf<'alterPush'>): Change | undefined {
   if (after === undefined) return { action: 'delete', type: 'push', name }
   const route = `${after.topic} to ${URL.parse(after.url)?.origin ?? 'an invalid URL'}`
   if (before === undefined) return { action: 'create', type: 'push', name, details: route }
@@ -159,7 +159,7 @@ function changeOfWebhook({ name, before, after }: AlterPushRequest): Change | un
 }
 
 /** Describes the creation, update or deletion of a route. Its filter is omitted, because a condition can contain personal data. */
-function changeOfRoute({ name, before, after }: AlterRouteRequest): Change {
+function changeOfRoute({ name, before, after }: RequestOf<'alterRoute'>): Change {
   if (after === undefined) return { action: 'delete', type: 'route', name }
   const topics = `${after.source} to ${after.target}`
   if (before === undefined) return { action: 'create', type: 'route', name, details: topics }

@@ -1,5 +1,6 @@
 /** The `Authenticate` operation: exchanges a password for a session token that is valid on every node. */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { AuthenticateRequest, AuthenticateResponse } from '../../../protocol/gen/tidemark/v1/access.ts'
 import { isScramMechanism } from '../../../protocol/scram.ts'
 import { hostOf } from '../access.ts'
 import type { Login } from '../access-control.ts'
@@ -13,19 +14,9 @@ import type { AccessServices } from '../services.ts'
 /** Maximum length of each string in the request. The limit is needed because the client is not authenticated yet. */
 const TEXT_LENGTH_MAX = 4096
 
-export type AuthenticationStep =
-  | { readonly kind: 'scram-start'; readonly mechanism: string; readonly message: string }
-  | { readonly kind: 'scram-proof'; readonly exchangeId: Uint8Array; readonly message: string }
-  | { readonly kind: 'password'; readonly user: string; readonly password: string }
+type Step = NonNullable<AuthenticateRequest['step']>
 
-export interface AuthenticationResult {
-  /** The id that the client must send with the second SCRAM step. Set in the response to the first step. */
-  readonly exchangeId?: Buffer
-  /** The SCRAM server-first or server-final message. */
-  readonly message?: string
-  /** The session token, with its expiry time and lifetime. Set once authentication is complete. */
-  readonly session?: { readonly token: string; readonly expiresMs: number; readonly lastsMs: number }
-}
+const EMPTY: AuthenticateResponse = { exchangeId: Buffer.alloc(0), message: '', token: '', expiresMs: 0, lastsMs: 0 }
 
 /**
  * Runs one step of a SCRAM or plaintext password authentication. Returns an empty result if `auth.mode` is `off`, so that a client with
@@ -35,21 +26,22 @@ export interface AuthenticationResult {
  */
 export async function authenticate(
   context: RequestContext,
-  broker: Pick<AccessServices, 'checkServing' | 'guard'>,
-  exchanges: PendingExchanges,
-  step: AuthenticationStep,
-): Promise<AuthenticationResult> {
+  broker: Pick<AccessServices, 'checkServing' | 'guard'> & { readonly pendingLogins: PendingExchanges },
+  { step }: AuthenticateRequest,
+): Promise<AuthenticateResponse> {
+  if (step === undefined)
+    throw new TidemarkError('INVALID_REQUEST', 'an authentication request must set scram_start, scram_proof or password')
   broker.checkServing()
-  const { guard } = broker
-  if (guard === undefined) return {}
+  const { guard, pendingLogins: exchanges } = broker
+  if (guard === undefined) return EMPTY
   const host = hostOf(context.peer)
   guard.logins.checkRateLimit(host)
-  const pending = step.kind === 'scram-proof' ? exchanges.take(host, step.exchangeId) : undefined
+  const pending = step.$case === 'scramProof' ? exchanges.take(host, step.value.exchangeId) : undefined
   try {
     return await runStep(guard, context, exchanges, step, pending)
   } catch (error) {
     if (TidemarkError.is(error) && error.code === 'UNAUTHENTICATED')
-      guard.logins.failed(host, error, step.kind === 'password' ? step.user : pending?.exchange.user)
+      guard.logins.failed(host, error, step.$case === 'password' ? step.value.user : pending?.exchange.user)
     throw error
   }
 }
@@ -58,43 +50,43 @@ async function runStep(
   guard: Guard,
   { peer }: RequestContext,
   exchanges: PendingExchanges,
-  step: AuthenticationStep,
+  step: Step,
   pending: PendingExchange | undefined,
-): Promise<AuthenticationResult> {
+): Promise<AuthenticateResponse> {
   const host = hostOf(peer)
-  const texts = step.kind === 'password' ? [step.user, step.password] : [step.message]
+  const texts = step.$case === 'password' ? [step.value.user, step.value.password] : [step.value.message]
   if (texts.some((text) => text.length > TEXT_LENGTH_MAX))
     throw new TidemarkError('UNAUTHENTICATED', `a user name, password or SCRAM message must have at most ${TEXT_LENGTH_MAX} characters`, {
       outcome: 'failed',
     })
-  switch (step.kind) {
-    case 'scram-start': {
-      const { mechanism, message } = step
+  switch (step.$case) {
+    case 'scramStart': {
+      const { mechanism, message } = step.value
       if (!isScramMechanism(mechanism))
         throw new TidemarkError('UNSUPPORTED', 'unsupported mechanism: use SCRAM-SHA-256 or SCRAM-SHA-512', { outcome: 'failed' })
       const exchange = guard.logins.scram(mechanism)
       const serverFirst = exchange.begin(message)
-      return { exchangeId: exchanges.add(host, { exchange, mechanism }), message: serverFirst }
+      return { ...EMPTY, exchangeId: exchanges.add(host, { exchange, mechanism }), message: serverFirst }
     }
-    case 'scram-proof': {
+    case 'scramProof': {
       if (pending === undefined)
         throw new TidemarkError('UNAUTHENTICATED', 'the SCRAM exchange has timed out, or was not started on this node', {
           outcome: 'failed',
         })
       const { exchange, mechanism } = pending
-      const message = exchange.finish(step.message)
-      return { message, ...sessionOf(guard, guard.logins.loginOf(exchange, mechanism)) }
+      const message = exchange.finish(step.value.message)
+      return { ...sessionOf(guard, guard.logins.loginOf(exchange, mechanism)), message }
     }
     case 'password':
       if (!guard.isPrivate(peer))
         throw new TidemarkError('TLS_REQUIRED', 'a plaintext password requires TLS: connect with TLS, or use SCRAM', { outcome: 'failed' })
-      return sessionOf(guard, await guard.logins.checkPassword(step.user, step.password))
+      return sessionOf(guard, await guard.logins.checkPassword(step.value.user, step.value.password))
   }
 }
 
-function sessionOf(guard: Guard, login: Login): AuthenticationResult {
+function sessionOf(guard: Guard, login: Login): AuthenticateResponse {
   const session = guard.logins.sessionOf(login)
   // The password was removed during the exchange.
   if (session === undefined) throw wrongPassword()
-  return { session: { ...session, lastsMs: SESSION_MS } }
+  return { ...EMPTY, token: session.token, expiresMs: session.expiresMs, lastsMs: SESSION_MS }
 }

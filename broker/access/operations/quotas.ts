@@ -1,6 +1,8 @@
 /** The operations that list, set and delete quotas. `broker/access/quotas.ts` enforces them. */
 import { type AccessEntry, usersWithCredentials } from '../../../controller/metadata/access.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type * as messages from '../../../protocol/gen/tidemark/v1/quotas.ts'
+import type { Internal } from '../../../protocol/grpc/entry-errors.ts'
 import { checkCount } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { CLUSTER_NAME } from '../access.ts'
@@ -19,37 +21,22 @@ const NAME_LENGTH_MAX = 1024
  * Identifies a quota by user, client id or both. An undefined field means that the quota is not specific to a user, or to a client id. An
  * empty string selects the default quota for users, or for client ids.
  */
-export interface QuotaSubject {
-  readonly user: string | undefined
-  readonly clientId: string | undefined
-}
-
-export interface QuotaDescription extends QuotaSubject {
-  /** The limits in bytes per second, keyed by the names in `QUOTA_KEYS`. */
-  readonly limits: Readonly<Record<string, number>>
-}
-
-export interface QuotaChange extends QuotaSubject {
-  readonly set: Readonly<Record<string, number>>
-  /** Limits to remove. */
-  readonly reset: readonly string[]
-}
-
-export interface QuotaResult {
-  readonly error: TidemarkError | undefined
-}
+export type QuotaSubject = Pick<messages.QuotaDescription, 'user' | 'clientId'>
+export type QuotaChange = Internal<messages.AlterQuota>
 
 /** Lists the quotas that match `filter`, sorted by user and client id. An undefined field matches any quota. */
-export async function describeQuotas(context: RequestContext, broker: QuotasDeps, filter: QuotaSubject): Promise<QuotaDescription[]> {
+export async function describeQuotas(
+  context: RequestContext,
+  broker: QuotasDeps,
+  filter: QuotaSubject,
+): Promise<messages.DescribeQuotasResponse> {
   broker.checkServing()
   context.access.check('describe-configs', 'cluster', CLUSTER_NAME)
   await broker.catchUp.sync()
-  return [...broker.view.image.access.values()]
-    .flatMap(({ $case, value }): QuotaDescription[] =>
-      $case === 'quota' ? [{ user: value.user, clientId: value.clientId, limits: value.limits }] : [],
-    )
+  const quotas = [...broker.view.image.access.values()]
+    .flatMap(({ $case, value }) => ($case === 'quota' ? [value] : []))
     .filter(({ user, clientId }) => (filter.user ?? user) === user && (filter.clientId ?? clientId) === clientId)
-    .sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))
+  return { quotas: quotas.sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1)) }
 }
 
 /**
@@ -59,14 +46,14 @@ export async function describeQuotas(context: RequestContext, broker: QuotasDeps
 export async function alterQuotas(
   context: RequestContext,
   broker: QuotasDeps,
-  { changes, validateOnly }: { readonly changes: readonly QuotaChange[]; readonly validateOnly: boolean },
-): Promise<QuotaResult[]> {
+  { quotas, validateOnly }: Internal<messages.AlterQuotasRequest>,
+): Promise<Internal<messages.AlterQuotasResponse>> {
   broker.checkServing()
   context.access.check('alter-configs', 'cluster', CLUSTER_NAME)
-  checkCount('quotas', changes.length, QUOTAS_PER_REQUEST_MAX)
+  checkCount('quotas', quotas.length, QUOTAS_PER_REQUEST_MAX)
   await broker.catchUp.sync()
   const named = new Set<string>()
-  const outcomes = changes.map((change) => {
+  const outcomes = quotas.map((change) => {
     try {
       const key = quotaKey(change.user, change.clientId)
       checkChange(change)
@@ -80,7 +67,7 @@ export async function alterQuotas(
   })
   const records = outcomes.flatMap(({ record }) => (record === undefined ? [] : [record]))
   if (!validateOnly) await storeEntries(context, broker, records)
-  return outcomes.map(({ error }) => ({ error }))
+  return { quotas: outcomes.map(({ error }) => ({ error })) }
 }
 
 /** The metadata record for a change, or undefined if there is nothing to write. */

@@ -1,7 +1,5 @@
 /** The operations on users, passwords and tokens. The cluster stores only digests, which are not sufficient to authenticate. */
-import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import {
-  type AccessEntry,
   type AccessRecord,
   type AccessToken,
   checkPasswordsKept,
@@ -10,7 +8,9 @@ import {
 } from '../../../controller/metadata/access.ts'
 import { isRevocation } from '../../../controller/metadata/revoked-sessions.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { ITERATIONS_MAX, ITERATIONS_MIN, isScramMechanism, type ScramMechanism } from '../../../protocol/scram.ts'
+import type * as messages from '../../../protocol/gen/tidemark/v1/access.ts'
+import type { Internal } from '../../../protocol/grpc/entry-errors.ts'
+import { ITERATIONS_MAX, ITERATIONS_MIN, isScramMechanism } from '../../../protocol/scram.ts'
 import { checkCount } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { CLUSTER_NAME } from '../access.ts'
@@ -32,55 +32,14 @@ const NAME_LENGTH_MAX = 256
 const SALT_BYTES_MAX = 256
 const TOKEN_BYTES = 32
 
-/** A password that the client has salted, so that the node does not receive the plaintext. */
-export interface PasswordChange {
-  readonly user: string
-  /** The SCRAM mechanism as the client sent it. `alterPasswords` rejects an unknown one with `UNSUPPORTED`. */
-  readonly mechanism: string
-  readonly iterations: number
-  readonly salt: Buffer
-  readonly saltedPassword: Buffer
-}
-
-export interface PasswordRemoval {
-  readonly user: string
-  readonly mechanism: string
-}
-
-export interface PasswordsRequest {
-  readonly set: readonly PasswordChange[]
-  readonly removed: readonly PasswordRemoval[]
-  /** Refuses the users who already have another password. */
-  readonly ifAbsent?: boolean
-}
-
-export interface TokenRequest {
-  readonly user: string
-  readonly name: string
-  /** 0 means no expiry. */
-  readonly expiresMs: number
-}
-
-export interface UserResult {
-  readonly user: string
-  readonly error: TidemarkError | undefined
-}
-
-export interface UserDescription {
-  readonly user: string
-  readonly error: TidemarkError | undefined
-  readonly passwords: readonly { readonly mechanism: ScramMechanism; readonly iterations: number }[]
-  readonly tokens: readonly Pick<AccessToken, 'name' | 'createdMs' | 'expiresMs' | 'keySalt'>[]
-  /** The number of ACLs for the user. */
-  readonly ruleCount: number
-}
+type UserResults = Internal<messages.AlterPasswordsResponse>
 
 /** Sets and removes passwords. Returns one result per user, in order of first appearance. A user with an error is left unchanged. */
 export async function alterPasswords(
   context: RequestContext,
   broker: UsersDeps,
-  { set, removed, ifAbsent }: PasswordsRequest,
-): Promise<UserResult[]> {
+  { set, removed, ifAbsent }: Internal<messages.AlterPasswordsRequest>,
+): Promise<UserResults> {
   broker.checkServing()
   context.access.check('alter', 'cluster', CLUSTER_NAME)
   checkCount('passwords', set.length + removed.length, USERS_PER_REQUEST_MAX)
@@ -110,11 +69,15 @@ export async function alterPasswords(
   const records = [...users.values()].flatMap((entry) => (entry.error === undefined ? entry.records : []))
   // The controller checks again, because another node may be creating the same user.
   await storeEntries(context, broker, records, ifAbsent ? { keepsPasswords: true } : {})
-  return [...users].map(([user, { error }]) => ({ user, error }))
+  return { users: [...users].map(([user, { error }]) => ({ user, error })) }
 }
 
 /** Deletes users with their passwords, tokens, ACLs and quotas. Returns one result per user, in order. */
-export async function removeUsers(context: RequestContext, broker: UsersDeps, users: readonly string[]): Promise<UserResult[]> {
+export async function removeUsers(
+  context: RequestContext,
+  broker: UsersDeps,
+  { users }: messages.RemoveUsersRequest,
+): Promise<UserResults> {
   broker.checkServing()
   context.access.check('alter', 'cluster', CLUSTER_NAME)
   checkCount('users', users.length, USERS_PER_REQUEST_MAX)
@@ -126,39 +89,40 @@ export async function removeUsers(context: RequestContext, broker: UsersDeps, us
   }))
   const removedUsers = results.filter(({ error }) => error === undefined).map(({ user }) => user)
   if (removedUsers.length > 0) await broker.controller.send('alterAccess', { records: [], removedUsers }, context)
-  return results
+  return { users: results }
 }
 
-/**
- * Describes the given users in request order. If `users` is undefined, describes all users, sorted by name. A user exists while it has a
- * password, a token or an ACL.
- */
+/** Describes the given users in request order, or all users by name if none is given. A user exists while it has a credential or an ACL. */
 export async function describeUsers(
   context: RequestContext,
   broker: UsersDeps,
-  users: readonly string[] | undefined,
-): Promise<UserDescription[]> {
+  { users }: messages.DescribeUsersRequest,
+): Promise<Internal<messages.DescribeUsersResponse>> {
   broker.checkServing()
   context.access.check('describe', 'cluster', CLUSTER_NAME)
   await broker.catchUp.sync()
   const known = describeAll(broker)
-  if (users === undefined) return [...known.values()].sort((a, b) => (a.user < b.user ? -1 : 1))
-  return users.map((user) => known.get(user) ?? { user, error: unknownUser(user), passwords: [], tokens: [], ruleCount: 0 })
+  if (users.length === 0) return { users: [...known.values()].sort((a, b) => (a.user < b.user ? -1 : 1)) }
+  return { users: users.map((user) => known.get(user) ?? { ...emptyUser(user), error: unknownUser(user) }) }
 }
 
 /** Creates a token and returns it. Only its digest is stored. */
-export async function createToken(context: RequestContext, broker: UsersDeps, request: TokenRequest): Promise<string> {
+export async function createToken(
+  context: RequestContext,
+  broker: UsersDeps,
+  request: messages.CreateTokenRequest,
+): Promise<{ token: string }> {
   const token = `${TOKEN_PREFIX}${Buffer.from(broker.runtime.random.bytes(TOKEN_BYTES)).toString('base64url')}`
   await storeToken(context, broker, request, { digest: digestOfToken(token) })
-  return token
+  return { token }
 }
 
 /** Creates an access key and returns it. It is stored as a token, with neither its id nor its secret. */
 export async function createAccessKey(
   context: RequestContext,
   broker: UsersDeps,
-  request: TokenRequest,
-): Promise<{ accessKeyId: string; secretAccessKey: string }> {
+  request: messages.CreateTokenRequest,
+): Promise<messages.CreateAccessKeyResponse> {
   const { accessKeyId, keySalt } = newAccessKey(broker.runtime.random)
   await storeToken(context, broker, request, { digest: digestOfToken(accessKeyId), keySalt })
   return { accessKeyId, secretAccessKey: secretOfKey(accessKeyId, keySalt) }
@@ -167,7 +131,7 @@ export async function createAccessKey(
 async function storeToken(
   context: RequestContext,
   broker: UsersDeps,
-  { user, name, expiresMs }: TokenRequest,
+  { user, name, expiresMs }: messages.CreateTokenRequest,
   verifier: Pick<AccessToken, 'digest' | 'keySalt'>,
 ): Promise<void> {
   broker.checkServing()
@@ -181,17 +145,12 @@ async function storeToken(
   const entries = [...broker.view.image.access.values()]
   const isTaken = entries.some(({ $case, value }) => $case === 'token' && value.user === user && value.name === name)
   if (isTaken) throw unacceptable(`${user} already has a token named ${JSON.stringify(name)}: delete it first, or choose another name`)
-  if (verifier.keySalt !== undefined) await enableFeature(broker, 'sqs', context.signal)
   const value = { user, name, ...verifier, createdMs: nowMs, expiresMs }
   await storeEntries(context, broker, [{ entry: { $case: 'token', value }, removed: false }])
 }
 
 /** Revokes a user's API token or access key. Rejects with `UNKNOWN_USER` if the user has no token with that name. */
-export async function removeToken(
-  context: RequestContext,
-  broker: UsersDeps,
-  { user, name }: { readonly user: string; readonly name: string },
-): Promise<void> {
+export async function removeToken(context: RequestContext, broker: UsersDeps, { user, name }: messages.RemoveTokenRequest): Promise<void> {
   broker.checkServing()
   context.access.check('alter', 'cluster', CLUSTER_NAME)
   await broker.catchUp.sync()
@@ -202,27 +161,25 @@ export async function removeToken(
   await broker.controller.send('alterAccess', { records: [{ entry, removed: true }], removedUsers: [] }, context)
 }
 
-function describeAll(broker: UsersDeps): Map<string, UserDescription> {
-  const users = new Map<
-    string,
-    { user: string; error: undefined; passwords: UserDescription['passwords'][number][]; tokens: AccessToken[]; ruleCount: number }
-  >()
-  const entryOf = (user: string) => {
-    const found = users.get(user) ?? { user, error: undefined, passwords: [], tokens: [], ruleCount: 0 }
-    users.set(user, found)
-    return found
+function describeAll(broker: UsersDeps): Map<string, ExistingUser> {
+  const users = new Map<string, ExistingUser>()
+  const entryOf = (user: string): ExistingUser => users.getOrInsertComputed(user, emptyUser)
+  for (const entry of broker.view.image.access.values()) {
+    const { $case, value } = entry
+    if ($case === 'scram') entryOf(value.user).passwords.push({ mechanism: value.mechanism, iterations: value.iterations })
+    else if ($case === 'acl' && value.principal !== 'User:*') entryOf(value.principal.replace(/^User:/, '')).ruleCount++
+    else if ($case === 'token' && !isRevocation(entry)) {
+      const { name, createdMs, expiresMs, keySalt } = value
+      entryOf(value.user).tokens.push({ name, createdMs, expiresMs, isAccessKey: keySalt !== undefined })
+    }
   }
-  for (const entry of broker.view.image.access.values()) if (!isRevocation(entry)) addTo(entryOf, entry)
   return users
 }
 
-function addTo(
-  entryOf: (user: string) => { passwords: { mechanism: ScramMechanism; iterations: number }[]; tokens: AccessToken[]; ruleCount: number },
-  { $case, value }: AccessEntry,
-): void {
-  if ($case === 'scram') entryOf(value.user).passwords.push({ mechanism: value.mechanism as ScramMechanism, iterations: value.iterations })
-  else if ($case === 'token') entryOf(value.user).tokens.push(value)
-  else if ($case === 'acl' && value.principal !== 'User:*') entryOf(value.principal.replace(/^User:/, '')).ruleCount++
+type ExistingUser = messages.UserDescription & { error: undefined }
+
+function emptyUser(user: string): ExistingUser {
+  return { user, error: undefined, passwords: [], tokens: [], ruleCount: 0 }
 }
 
 function existingPasswordError({ view }: UsersDeps, records: readonly AccessRecord[]): TidemarkError | undefined {
@@ -234,7 +191,7 @@ function existingPasswordError({ view }: UsersDeps, records: readonly AccessReco
   }
 }
 
-function removalOf(broker: UsersDeps, { user, mechanism }: PasswordRemoval): AccessRecord {
+function removalOf(broker: UsersDeps, { user, mechanism }: messages.PasswordRemoval): AccessRecord {
   if (!isScramMechanism(mechanism)) throw unknownMechanism(mechanism)
   const entry = [...broker.view.image.access.values()].find(
     ({ $case, value }) => $case === 'scram' && value.user === user && value.mechanism === mechanism,
@@ -243,7 +200,7 @@ function removalOf(broker: UsersDeps, { user, mechanism }: PasswordRemoval): Acc
   return { entry, removed: true }
 }
 
-function passwordRecord({ user, mechanism, iterations, salt, saltedPassword }: PasswordChange): AccessRecord {
+function passwordRecord({ user, mechanism, iterations, salt, saltedPassword }: messages.SaltedPassword): AccessRecord {
   if (!isScramMechanism(mechanism)) throw unknownMechanism(mechanism)
   if (iterations < ITERATIONS_MIN || iterations > ITERATIONS_MAX)
     throw unacceptable(`the iteration count must be between ${ITERATIONS_MIN} and ${ITERATIONS_MAX}, got ${iterations}`)

@@ -13,7 +13,7 @@
 import type { ActiveController } from '../../../controller/requests/active-controller.ts'
 import type { PartitionMetadata } from '../../../controller/metadata/image.ts'
 import type { MetadataView } from '../../../controller/feed/metadata-view.ts'
-import type { DistrustedReplica, DistrustReplicasResponse, NodeIncarnation } from '../../../controller/requests/requests.ts'
+import type { DistrustedReplica, NodeIncarnation, ResponseOf } from '../../../controller/requests/requests.ts'
 import type { DataDir, LogOptions } from '../../../log/directory/data-dir.ts'
 import type { PartitionLog } from '../../../log/partition-log.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -198,7 +198,7 @@ export class DamagedReplicas {
    * Updates the state of each reported replica from the controller's response. Throws if the response does not match the requested
    * replicas.
    */
-  #handleResponse(requested: readonly DistrustedReplica[], { replicas }: DistrustReplicasResponse): void {
+  #handleResponse(requested: readonly DistrustedReplica[], { replicas }: ResponseOf<'distrustReplicas'>): void {
     const { nodeId } = this.#parts.node()
     if (requested.some(({ topicId, partition }, at) => replicas[at]?.topicId !== topicId || replicas[at].partition !== partition))
       throw new TidemarkError('UNAVAILABLE', 'the DistrustReplicas response does not match the requested replicas')

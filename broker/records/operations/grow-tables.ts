@@ -1,6 +1,6 @@
 /** Protects compacted topics from new partitions. Their keys would move, so a tombstone would miss the records that it should delete. */
 import { isMirrored } from '../../../controller/metadata/mirror-state.ts'
-import type { GrowTopic, GrowTopicsRequest, TopicResults } from '../../../controller/requests/requests.ts'
+import type { GrowTopic, RequestOf, TopicResults } from '../../../controller/requests/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isCompacted } from '../../../protocol/settings/topic-config.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
@@ -11,7 +11,11 @@ import { type LogPositionsDeps, lookUpPositions } from '../log-positions.ts'
 type GrowthDeps = TopicsDeps & LogPositionsDeps
 
 /** Like `growTopics`, but refuses a compacted topic that has records, unless its entry has `force`. */
-export async function growUnlessTable(context: RequestContext, broker: GrowthDeps, request: GrowTopicsRequest): Promise<TopicResults> {
+export async function growUnlessTable(
+  context: RequestContext,
+  broker: GrowthDeps,
+  request: RequestOf<'growTopics'>,
+): Promise<TopicResults> {
   // A forwarded request was checked where it entered, or comes from Kafka's API, which has no way to insist.
   if (context.isForwarded) return growTopics(context, broker, request)
   broker.checkServing()

@@ -3,15 +3,10 @@ import { checkAllNodesSupport } from '../../../controller/metadata/feature-level
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { nodeIdOf, storedConfigs } from '../../../controller/metadata/node-configs.ts'
 import { builtInDefaults, configLayers } from '../../../controller/metadata/topic-defaults.ts'
-import type {
-  AlterConfig,
-  AlterConfigResult,
-  AlterConfigsRequest,
-  AlterConfigsResponse,
-  ConfigResource,
-} from '../../../controller/requests/requests.ts'
+import type { AlterConfig, AlterConfigResult, ConfigResource, RequestOf, ResponseOf } from '../../../controller/requests/requests.ts'
 import { CLUSTER_SETTINGS, clusterKeyOf, clusterNumber, isTopicDefault } from '../../../protocol/settings/cluster-config.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { ConfigEntry } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import { GROUP_SETTINGS } from '../../../protocol/settings/group-config.ts'
 import { splitList } from '../../../protocol/settings/java-values.ts'
 import { keptSetting, NO_EFFECT } from '../../../protocol/settings/kept-settings.ts'
@@ -31,20 +26,6 @@ import { defaultReplicas } from './topics.ts'
 export type ConfigsDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'config' | 'configEntries' | 'controller' | 'view'>
 
 type Texts = Readonly<Record<string, string>>
-
-export interface ConfigEntry {
-  readonly key: string
-  readonly value: string
-  /** The value that the setting would have if it were reset. */
-  readonly defaultValue: string
-  /**
-   * Where the value comes from: `topic`, `group`, `node`, `cluster` or `default`. For a setting from the node's configuration, a
-   * `ConfigSource` such as `flag` or `file`.
-   */
-  readonly source: string
-  readonly text: string
-  readonly type: string
-}
 
 export interface ConfigDescription {
   readonly resource: ConfigResource
@@ -73,8 +54,8 @@ export async function describeConfigs(
 export async function alterConfigs(
   context: RequestContext,
   broker: ConfigsDeps,
-  request: AlterConfigsRequest,
-): Promise<AlterConfigsResponse> {
+  request: RequestOf<'alterConfigs'>,
+): Promise<ResponseOf<'alterConfigs'>> {
   broker.checkServing()
   const owner = settingsOwner(context, request)
   const resources = await onlyAllowed(

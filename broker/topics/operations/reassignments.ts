@@ -1,18 +1,5 @@
 /** Authorizes admin requests for leader elections, reassignments, nodes and the quorum, and forwards them to the active controller. */
-
-import type {
-  AlterNodesRequest,
-  AlterNodesResponse,
-  AlterQuorumRequest,
-  AlterQuorumResponse,
-  DescribeQuorumResponse,
-  ElectLeadersRequest,
-  ElectLeadersResponse,
-  Empty,
-  ListReassignmentsResponse,
-  ReassignRequest,
-  ReassignResponse,
-} from '../../../controller/requests/requests.ts'
+import type { RequestOf, ResponseOf } from '../../../controller/requests/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -20,57 +7,39 @@ import type { NodeServices } from '../../membership/services.ts'
 
 export type ReassignmentsDeps = Pick<NodeServices, 'checkServing' | 'controller'>
 
-export async function electLeaders(
-  context: RequestContext,
-  broker: ReassignmentsDeps,
-  request: ElectLeadersRequest,
-): Promise<ElectLeadersResponse> {
-  broker.checkServing()
-  context.access.check('alter', 'cluster', CLUSTER_NAME)
-  return broker.controller.send('electLeaders', request, context)
+export const electLeaders = clusterChange('electLeaders')
+export const reassign = clusterChange('reassign')
+export const alterNodes = clusterChange('alterNodes')
+
+function clusterChange<Call extends 'electLeaders' | 'reassign' | 'alterNodes'>(call: Call) {
+  return async (context: RequestContext, broker: ReassignmentsDeps, request: RequestOf<Call>): Promise<ResponseOf<Call>> => {
+    broker.checkServing()
+    context.access.check('alter', 'cluster', CLUSTER_NAME)
+    return broker.controller.send(call, request, context)
+  }
 }
 
-export async function reassign(context: RequestContext, broker: ReassignmentsDeps, request: ReassignRequest): Promise<ReassignResponse> {
-  broker.checkServing()
-  context.access.check('alter', 'cluster', CLUSTER_NAME)
-  return broker.controller.send('reassign', request, context)
-}
-
-export async function listReassignments(
-  context: RequestContext,
-  broker: ReassignmentsDeps,
-  request: Empty,
-): Promise<ListReassignmentsResponse> {
+export async function listReassignments(context: RequestContext, broker: ReassignmentsDeps): Promise<ResponseOf<'listReassignments'>> {
   broker.checkServing()
   context.access.check('describe', 'cluster', CLUSTER_NAME)
-  const response = await broker.controller.send('listReassignments', request, context)
+  const response = await broker.controller.send('listReassignments', {}, context)
   // A caller with `alter` on the cluster must see all reassignments, for example to know when a drain is complete.
   if (context.access.allows('alter', 'cluster', CLUSTER_NAME)) return response
-  return { ...response, partitions: response.partitions.filter(({ topic }) => context.access.allows('describe', 'topic', topic)) }
-}
-
-export async function alterNodes(
-  context: RequestContext,
-  broker: ReassignmentsDeps,
-  request: AlterNodesRequest,
-): Promise<AlterNodesResponse> {
-  broker.checkServing()
-  context.access.check('alter', 'cluster', CLUSTER_NAME)
-  return broker.controller.send('alterNodes', request, context)
+  return { partitions: response.partitions.filter(({ topic }) => context.access.allows('describe', 'topic', topic)) }
 }
 
 /**
  * Describes the controller quorum. This works before the node is serving, because without a quorum the node never starts serving, and the
  * operator needs this call to find out why.
  */
-export async function describeQuorum(context: RequestContext, broker: ReassignmentsDeps, request: Empty): Promise<DescribeQuorumResponse> {
+export async function describeQuorum(context: RequestContext, broker: ReassignmentsDeps): Promise<ResponseOf<'describeQuorum'>> {
   context.access.check('describe', 'cluster', CLUSTER_NAME)
-  return broker.controller.send('describeQuorum', request, context)
+  return broker.controller.send('describeQuorum', {}, context)
 }
 
 /** Like `describeQuorum`, but rejects with `NOT_CONTROLLER` unless the leader responded. Only the leader knows the followers' progress. */
-export async function describeQuorumAtLeader(context: RequestContext, broker: ReassignmentsDeps): Promise<DescribeQuorumResponse> {
-  const quorum = await describeQuorum(context, broker, {})
+export async function describeQuorumAtLeader(context: RequestContext, broker: ReassignmentsDeps): Promise<ResponseOf<'describeQuorum'>> {
+  const quorum = await describeQuorum(context, broker)
   if (quorum.members.some(({ nodeId, matchIndex }) => nodeId === quorum.leaderId && matchIndex > 0)) return quorum
   throw new TidemarkError('NOT_CONTROLLER', 'the controllers are electing a leader; try again', { outcome: 'failed', retryAfterMs: 100 })
 }
@@ -79,8 +48,8 @@ export async function describeQuorumAtLeader(context: RequestContext, broker: Re
 export async function alterQuorum(
   context: RequestContext,
   broker: ReassignmentsDeps,
-  request: AlterQuorumRequest,
-): Promise<AlterQuorumResponse> {
+  request: RequestOf<'alterQuorum'>,
+): Promise<ResponseOf<'alterQuorum'>> {
   context.access.check('alter', 'cluster', CLUSTER_NAME)
   return broker.controller.send('alterQuorum', request, context)
 }

@@ -7,10 +7,9 @@ import { PARTITIONS_MAX } from '../../../controller/metadata/topics.ts'
 import type {
   CreateTopic,
   CreateTopicResult,
-  CreateTopicsRequest,
-  CreateTopicsResponse,
   DeleteTopicsRequest,
-  GrowTopicsRequest,
+  RequestOf,
+  ResponseOf,
   TopicResult,
   TopicResults,
 } from '../../../controller/requests/requests.ts'
@@ -159,8 +158,8 @@ async function waitForNewerMetadata(context: RequestContext, broker: TopicsDeps,
 export async function createTopics(
   context: RequestContext,
   broker: TopicsDeps,
-  request: CreateTopicsRequest,
-): Promise<CreateTopicsResponse> {
+  request: RequestOf<'createTopics'>,
+): Promise<ResponseOf<'createTopics'>> {
   broker.checkServing()
   const owner = settingsOwner(context, request)
   const topics = await onlyAllowed(
@@ -232,9 +231,9 @@ function nameForDeletion({ access }: RequestContext, image: MetadataImage, topic
   return name !== undefined && access.allows('describe', 'topic', name) ? name : undefined
 }
 
-export async function growTopics(context: RequestContext, broker: TopicsDeps, request: GrowTopicsRequest): Promise<TopicResults> {
+export async function growTopics(context: RequestContext, broker: TopicsDeps, request: RequestOf<'growTopics'>): Promise<TopicResults> {
   broker.checkServing()
-  const addedBy = ({ name, partitions: total }: GrowTopicsRequest['topics'][number]): AddedPartitions => {
+  const addedBy = ({ name, partitions: total }: RequestOf<'growTopics'>['topics'][number]): AddedPartitions => {
     const { partitions } = broker.view.image.topics.get(name) ?? {}
     const isChecked = partitions !== undefined && total <= PARTITIONS_MAX && !context.isForwarded
     return { topic: name, count: isChecked ? total - partitions.length : 0, replicas: partitions?.[0]?.replicas.length ?? 1 }
@@ -280,9 +279,9 @@ async function createMissing(
 
 async function createAndOpen(
   broker: TopicsDeps,
-  request: CreateTopicsRequest,
+  request: RequestOf<'createTopics'>,
   caller: Pick<RequestContext, 'access' | 'peer'> & Partial<RequestContext>,
-): Promise<CreateTopicsResponse> {
+): Promise<ResponseOf<'createTopics'>> {
   const topics = await withPartitionMemory(broker, (reserve) =>
     onlyAllowed(
       request.topics,

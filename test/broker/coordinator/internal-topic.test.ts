@@ -4,7 +4,7 @@ import { InternalTopic, type InternalTopicParts } from '../../../broker/coordina
 import { alterNodes } from '../../../controller/metadata/alter-nodes.ts'
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { createTopics } from '../../../controller/metadata/topics.ts'
-import type { CreateTopicsRequest } from '../../../controller/requests/requests.ts'
+import type { RequestOf } from '../../../controller/requests/requests.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { clusterOf, commit, createContext } from '../../controller/fixtures.ts'
 
@@ -16,7 +16,7 @@ async function replicasIn(before: MetadataImage, voters: readonly number[]): Pro
   let image = before
   const send = async (name: string, request: unknown): Promise<unknown> => {
     if (name === 'describeQuorum') return { members: voters.map((nodeId) => ({ nodeId, voter: true })) }
-    const decision = createTopics(image, request as CreateTopicsRequest, createContext())
+    const decision = createTopics(image, request as RequestOf<'createTopics'>, createContext())
     image = commit(image, decision)
     return decision.response
   }

@@ -1,12 +1,13 @@
 /** Controller requests and responses survive a round trip through the wire format. */
 import { describe, expect, it } from 'vitest'
-import { CODECS, methodOf } from '../../../controller/requests/request-codec.ts'
+import { Controller } from '../../../controller/controller.ts'
+import { decodeRequest, decodeResponse, encodeRequest, encodeResponse, methodOf } from '../../../controller/requests/request-codec.ts'
 import type { ControllerCall } from '../../../controller/requests/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { contract, sampleMessage } from '../../fuzz/messages.ts'
 import { streamOf } from '../../support/random.ts'
 
-const CALLS = Object.keys(CODECS) as ControllerCall[]
+const CALLS = (Object.getOwnPropertyNames(Controller.prototype) as ControllerCall[]).filter((name) => methodOf(name)?.path !== undefined)
 const SAMPLES = 50
 const WORDS = { texts: ['orders', '1', 'AAAAAAAAAAAAAAAAAAAAAA'], bytes: [Buffer.alloc(16, 7)] }
 
@@ -31,18 +32,16 @@ function withoutErrors<Value>(value: Value): Value {
 }
 
 describe.each(CALLS)('%s', (call) => {
-  const { encodeRequest, decodeRequest, encodeResponse, decodeResponse } = CODECS[call]
-
   it('is forwarded unchanged', () => {
     const { requestDeserialize } = methodOf(call)
     const messages = [requestDeserialize(Buffer.alloc(0)), ...messagesOf(call, 'request')]
-    for (const message of messages) expect(encodeRequest(decodeRequest(message as never) as never)).toEqual(message)
+    for (const message of messages) expect(encodeRequest(call, decodeRequest(call, message as never))).toEqual(message)
   })
 
   it('returns the response of the active controller unchanged', () => {
     const { responseDeserialize } = methodOf(call)
     const messages = [responseDeserialize(Buffer.alloc(0)), ...messagesOf(call, 'response').map(withoutErrors)]
-    for (const message of messages) expect(encodeResponse(decodeResponse(message as never) as never)).toEqual(message)
+    for (const message of messages) expect(encodeResponse(call, decodeResponse(call, message as never))).toEqual(message)
   })
 })
 
@@ -51,22 +50,21 @@ describe('an error', () => {
 
   it('of one entry stays attached to that entry', () => {
     const refused = { name: 'orders', error: detail, topicId: Buffer.alloc(0), partitions: 0, replicas: 0 }
-    const { topics } = CODECS.createTopics.decodeResponse({ topics: [refused] })
+    const { topics } = decodeResponse('createTopics', { topics: [refused] })
     expect(topics[0]?.error).toBeInstanceOf(TidemarkError)
     expect(topics).toMatchObject([{ name: 'orders', error: { code: 'NOT_CONTROLLER', retriable: false, retryAfterMs: 70 } }])
-    expect(CODECS.createTopics.encodeResponse({ topics })).toEqual({ topics: [refused] })
+    expect(encodeResponse('createTopics', { topics })).toEqual({ topics: [refused] })
   })
 
   it('of a whole call is thrown', () => {
     const refused = { error: detail, clusterId: '', nodeEpoch: 0 }
-    expect(() => CODECS.registerNode.decodeResponse(refused)).toThrow('node 2 is')
+    expect(() => decodeResponse('registerNode', refused)).toThrow('node 2 is')
   })
 })
 
 it('decodes an enum value from a newer version as undefined', () => {
-  const { decodeRequest, encodeRequest } = CODECS.alterConfigs
   const wanted = { resource: { scope: 7 as never, name: 'orders' }, set: {}, reset: [] }
-  const request = decodeRequest({ resources: [wanted], validateOnly: false, asOfVersion: 0 })
+  const request = decodeRequest('alterConfigs', { resources: [wanted], validateOnly: false, asOfVersion: 0 })
   expect(request.resources[0]?.resource?.scope).toBeUndefined()
-  expect(decodeRequest(encodeRequest(request))).toEqual(request)
+  expect(decodeRequest('alterConfigs', encodeRequest('alterConfigs', request))).toEqual(request)
 })

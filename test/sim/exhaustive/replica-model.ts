@@ -7,7 +7,7 @@
  * Time passes only in a `wait` event, which simulates a delay longer than any timeout. The event is explored only where it changes a
  * leader's ISR proposal or high watermark. Skipping it elsewhere is safe, because it can still occur later.
  */
-import type { AlterPartitionsRequest } from '../../../controller/requests/requests.ts'
+import type { RequestOf } from '../../../controller/requests/requests.ts'
 import type { Model } from './breadth-first.ts'
 import { Interned } from './interned.ts'
 import type { ReplicaBounds } from './replica-bounds.ts'
@@ -56,7 +56,7 @@ const REVIEW = inputOf('review')
 const WAIT = inputOf('wait')
 
 interface Change {
-  readonly request: AlterPartitionsRequest
+  readonly request: RequestOf<'alterPartitions'>
   readonly proposal: IsrResponse['proposal']
   /** Number of the controller's response, or undefined while the request is in flight. */
   readonly decision: number | undefined

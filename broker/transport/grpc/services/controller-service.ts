@@ -1,7 +1,7 @@
 /** The `Controller` service, which other nodes call on a controller. */
 import { fetchMetadata, serializeFeedResponse } from '../../../../controller/feed/metadata-feed.ts'
-import { toWireHandler, type WireRequestOf, type WireResponseOf } from '../../../../controller/requests/request-codec.ts'
-import type { ControllerCall } from '../../../../controller/requests/requests.ts'
+import { decodeRequest, encodeResponse } from '../../../../controller/requests/request-codec.ts'
+import type { ControllerCall, ControllerCalls, WireRequestOf, WireResponseOf } from '../../../../controller/requests/requests.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { type ControllerServer, ControllerService } from '../../../../protocol/gen/tidemark/v1/controller.ts'
 import type { ClusterMember, ControllerNode } from '../../../membership/controller-node.ts'
@@ -20,32 +20,26 @@ export function createControllerService({ controllerNode, probeNode, config }: C
       throw new TidemarkError('UNAVAILABLE', 'the node is not a controller, or its controller has not started yet', { retryAfterMs: 100 })
     return found
   }
-  const handle = <Call extends ControllerCall>(call: Call, version?: () => number) => {
-    const handler = toWireHandler(call, () => existing().controller)
-    return unary<WireRequestOf<Call>, WireResponseOf<Call>>((request, serverCall) => handler(request, signalOf(serverCall)), version)
-  }
+  const handle = <Call extends ControllerCall>(name: Call, version?: () => number) =>
+    unary<WireRequestOf<Call>, WireResponseOf<Call>>(async (message, call) => {
+      const controller: ControllerCalls = existing().controller
+      return encodeResponse(name, await controller[name](decodeRequest(name, message), signalOf(call)))
+    }, version)
   const version = (): number => existing().controller.image.version
-  const register = toWireHandler('registerNode', () => existing().controller)
+  const changes = Object.keys(ControllerService).map((name) => [name, handle(name as ControllerCall, version)])
   return {
+    // By default, the sender learns the metadata version of its change and waits for it. A node's own requests, below, do not wait.
+    ...(Object.fromEntries(changes) as ControllerServer),
     registerNode: unary(async (request, call) => {
       const { log, controller } = existing()
       checkMayGrow({ config, image: controller.image, voterIds: log.status.confState.voters }, request)
-      return register(request, signalOf(call))
+      return encodeResponse('registerNode', await controller.registerNode(request, signalOf(call)))
     }),
     heartbeat: handle('heartbeat'),
     alterPartitions: handle('alterPartitions'),
     distrustReplicas: handle('distrustReplicas'),
     allocateProducerIds: handle('allocateProducerIds'),
     readMetadataVersion: handle('readMetadataVersion'),
-    alterAccess: handle('alterAccess', version),
-    alterPush: handle('alterPush', version),
-    alterRoute: handle('alterRoute', version),
-    alterMirror: handle('alterMirror', version),
-    alterTopology: handle('alterTopology', version),
-    commitArchives: handle('commitArchives', version),
-    restoreMetadata: handle('restoreMetadata', version),
-    raiseFeatureLevel: handle('raiseFeatureLevel', version),
-    allocateSchemaId: handle('allocateSchemaId', version),
     probeNode: unary(probeNode),
     fetchMetadata: unary(async (request, call) => {
       const { log, controller } = existing()

@@ -2,8 +2,9 @@
 
 import type { Acl } from '../../../../controller/metadata/access.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
+import { type RuleFilter, RulePattern } from '../../../../protocol/gen/tidemark/v1/access.ts'
 import { onlyAllowed } from '../../../access/only-allowed.ts'
-import { type AclFilter, createAcls, describeAcls, removeAcls } from '../../../access/operations/acls.ts'
+import { createAcls, describeAcls, removeAcls } from '../../../access/operations/acls.ts'
 import { ANY, nameOfCode, OPERATIONS, RESOURCE_TYPES } from '../access-numbers.ts'
 import type { KafkaCall } from '../call.ts'
 import { errorFieldsOf } from '../errors.ts'
@@ -16,11 +17,11 @@ const PREFIXED = 4
 const DENY = 2
 const ALLOW = 3
 
-const PATTERNS: ReadonlyMap<number, AclFilter['pattern']> = new Map([
-  [ANY, undefined],
-  [MATCHING, 'matching'],
-  [LITERAL, 'exact'],
-  [PREFIXED, 'prefixed'],
+const PATTERNS: ReadonlyMap<number, RulePattern> = new Map([
+  [ANY, RulePattern.ANY],
+  [MATCHING, RulePattern.MATCHING],
+  [LITERAL, RulePattern.EXACT],
+  [PREFIXED, RulePattern.PREFIXED],
 ])
 const PERMISSIONS: ReadonlyMap<number, boolean | undefined> = new Map([
   [ANY, undefined],
@@ -36,7 +37,7 @@ export async function handleDescribeAcls({ broker, context }: KafkaCall, filter:
   try {
     const problem = validateFilter(filter)
     if (problem !== undefined) throw problem
-    const acls = (await describeAcls(context, broker, filterOf(filter))).map(toKafkaAcl)
+    const acls = (await describeAcls(context, broker, { filter: filterOf(filter) })).rules.map(toKafkaAcl)
     const byResource = Map.groupBy(acls, ({ resourceType, resourceName, patternType }) => `${resourceType} ${patternType} ${resourceName}`)
     const resources = [...byResource.values()].map((same) => ({ ...(same[0] as (typeof same)[number]), acls: same }))
     return { ...errorFieldsOf(undefined), resources }
@@ -53,7 +54,7 @@ export async function handleCreateAcls(
     const results = await onlyAllowed(
       creations,
       validateCreation,
-      (valid) => createAcls(context, broker, valid.map(aclOf)),
+      async (valid) => (await createAcls(context, broker, { rules: valid.map(aclOf) })).results,
       (_, error) => ({ error }),
     )
     return { results: results.map(({ error }) => errorFieldsOf(error)) }
@@ -70,7 +71,7 @@ export async function handleDeleteAcls(
     const results = await onlyAllowed(
       filters,
       validateFilter,
-      (valid) => removeAcls(context, broker, valid.map(filterOf)),
+      async (valid) => (await removeAcls(context, broker, { filters: valid.map(filterOf) })).results,
       (_, error) => ({ error, removed: [] }),
     )
     return {
@@ -99,7 +100,7 @@ function invalidPermissionType(number: number): TidemarkError {
   return new TidemarkError('INVALID_REQUEST', `invalid ACL permission type ${number}: expected ALLOW or DENY`)
 }
 
-function filterOf(filter: Filter): AclFilter {
+function filterOf(filter: Filter): RuleFilter {
   const { resourceTypeFilter, resourceNameFilter, patternTypeFilter, principalFilter, hostFilter, operation, permissionType } = filter
   return {
     principal: principalFilter ?? undefined,
@@ -107,7 +108,7 @@ function filterOf(filter: Filter): AclFilter {
     operation: operation === ANY ? undefined : nameOfCode(OPERATIONS, operation),
     resourceType: resourceTypeFilter === ANY ? undefined : nameOfCode(RESOURCE_TYPES, resourceTypeFilter),
     resourceName: resourceNameFilter ?? undefined,
-    pattern: PATTERNS.get(patternTypeFilter),
+    pattern: PATTERNS.get(patternTypeFilter) ?? RulePattern.ANY,
     denied: PERMISSIONS.get(permissionType),
   }
 }

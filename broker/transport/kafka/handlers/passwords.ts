@@ -1,7 +1,9 @@
 /** DescribeUserScramCredentials and AlterUserScramCredentials. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
+import type { UserDescription } from '../../../../protocol/gen/tidemark/v1/access.ts'
+import type { Internal } from '../../../../protocol/grpc/entry-errors.ts'
 import type { ScramMechanism } from '../../../../protocol/scram.ts'
-import { alterPasswords, describeUsers, type UserDescription } from '../../../access/operations/users.ts'
+import { alterPasswords, describeUsers } from '../../../access/operations/users.ts'
 import { nameOfCode } from '../access-numbers.ts'
 import type { KafkaCall } from '../call.ts'
 import { type ErrorFields, errorFieldsOf, KAFKA_CODE } from '../errors.ts'
@@ -19,19 +21,19 @@ export async function handleDescribeUserScramCredentials(
 ): Promise<Described> {
   const names = users?.map(({ name }) => name) ?? []
   try {
-    const found = await describeUsers(context, broker, names.length === 0 ? undefined : names)
+    const found = await describeUsers(context, broker, { users: names })
     return {
       ...errorFieldsOf(undefined),
-      results: found.filter(({ passwords }) => names.length > 0 || passwords.length > 0).map(toUserResult),
+      results: found.users.filter(({ passwords }) => names.length > 0 || passwords.length > 0).map(toUserResult),
     }
   } catch (error) {
     return { ...errorFieldsOf(TidemarkError.from(error)), results: [] }
   }
 }
 
-function toUserResult({ user, error, passwords }: UserDescription): Described['results'][number] {
+function toUserResult({ user, error, passwords }: Internal<UserDescription>): Described['results'][number] {
   const hasNone = passwords.length === 0 ? new TidemarkError('UNKNOWN_USER', `${user} has no password`) : undefined
-  const credentialInfos = passwords.map(({ mechanism, iterations }) => ({ mechanism: MECHANISMS[mechanism], iterations }))
+  const credentialInfos = passwords.map(({ mechanism, iterations }) => ({ mechanism: MECHANISMS[mechanism as ScramMechanism], iterations }))
   return { user, ...errorFieldsOf(error ?? hasNone), credentialInfos }
 }
 
@@ -45,8 +47,8 @@ export async function handleAlterUserScramCredentials(
     mechanism: nameOfCode(MECHANISMS, mechanism),
   })
   try {
-    const results = await alterPasswords(context, broker, { set: upsertions.map(named), removed: deletions.map(named) })
-    return { results: results.map(({ user, error }) => ({ user, ...refusalOf(error) })) }
+    const { users } = await alterPasswords(context, broker, { set: upsertions.map(named), removed: deletions.map(named), ifAbsent: false })
+    return { results: users.map(({ user, error }) => ({ user, ...refusalOf(error) })) }
   } catch (error) {
     const users = new Set([...deletions, ...upsertions].map(({ name }) => name))
     return { results: [...users].map((user) => ({ user, ...refusalOf(TidemarkError.from(error)) })) }

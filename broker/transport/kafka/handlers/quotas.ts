@@ -1,12 +1,7 @@
 /** DescribeClientQuotas and AlterClientQuotas. Kafka represents a default quota as an entity with a null name. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import {
-  alterQuotas,
-  describeQuotas,
-  type QuotaChange,
-  type QuotaDescription,
-  type QuotaSubject,
-} from '../../../access/operations/quotas.ts'
+import type { QuotaDescription } from '../../../../protocol/gen/tidemark/v1/quotas.ts'
+import { alterQuotas, describeQuotas, type QuotaChange, type QuotaSubject } from '../../../access/operations/quotas.ts'
 import type { KafkaCall } from '../call.ts'
 import { errorFieldsOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
@@ -27,7 +22,7 @@ const MATCH_ANY = 2
 export async function handleDescribeClientQuotas({ broker, context }: KafkaCall, filter: Filter): Promise<Described> {
   try {
     const matches = matcherFor(filter)
-    const quotas = await describeQuotas(context, broker, { user: undefined, clientId: undefined })
+    const { quotas } = await describeQuotas(context, broker, {})
     return { ...errorFieldsOf(undefined), entries: quotas.filter(matches).map(entryOf) }
   } catch (error) {
     return { ...errorFieldsOf(TidemarkError.from(error)), entries: null }
@@ -75,10 +70,10 @@ export async function handleAlterClientQuotas(
     }
   })
   const changes = requested.flatMap((one) => (one instanceof TidemarkError ? [] : [one]))
-  const results = await alterQuotas(context, broker, { changes, validateOnly }).catch((error: unknown) =>
-    changes.map(() => ({ error: TidemarkError.from(error) })),
-  )
-  const outcomes = results.values()
+  const { quotas } = await alterQuotas(context, broker, { quotas: changes, validateOnly }).catch((error: unknown) => ({
+    quotas: changes.map(() => ({ error: TidemarkError.from(error) })),
+  }))
+  const outcomes = quotas.values()
   return {
     entries: entries.map(({ entity }, at) => {
       const parsed = requested[at]

@@ -80,7 +80,7 @@ export async function handleListPartitionReassignments(
 ): Promise<Draft<typeof LIST_PARTITION_REASSIGNMENTS.response>> {
   try {
     const requested = topics === null ? undefined : new Map(topics.map(({ name, partitionIndexes }) => [name, partitionIndexes]))
-    const { partitions } = await listReassignments(context, broker, {})
+    const { partitions } = await listReassignments(context, broker)
     const moving = partitions.filter(({ topic, partition }) => requested === undefined || requested.get(topic)?.includes(partition))
     return {
       ...errorFieldsOf(undefined),

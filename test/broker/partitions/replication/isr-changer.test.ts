@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { IsrChanger, type IsrPartition } from '../../../../broker/partitions/replication/isr-changer.ts'
 import type { IsrProposal } from '../../../../broker/partitions/replication/leader-state.ts'
-import type { AlterPartitionResult, AlterPartitionsResponse } from '../../../../controller/requests/requests.ts'
+import type { AlterPartitionResult, ResponseOf } from '../../../../controller/requests/requests.ts'
 import { type ErrorCode, TidemarkError } from '../../../../protocol/errors.ts'
 import { createWorld, TOPIC_ID } from '../../../log/support.ts'
 
@@ -16,7 +16,7 @@ class Rig {
   readonly asked: number[] = []
   readonly partition: IsrPartition
   readonly changer: IsrChanger
-  #next = Promise.withResolvers<AlterPartitionsResponse>()
+  #next = Promise.withResolvers<ResponseOf<'alterPartitions'>>()
 
   constructor() {
     this.partition = {

@@ -1,33 +1,45 @@
-/**
- * Encodes the `Cluster` responses that a broker produces itself. `controller/requests/request-codec.ts` covers the calls that the active controller
- * handles.
- */
+/** Describes nodes, topics and settings to gRPC clients. Kafka's responses are built from the results of the same operations. */
 import { demotionReasonOf } from '../../controller/metadata/degradation.ts'
 import { featureLevelOf, releaseOf } from '../../controller/metadata/feature-levels.ts'
 import type { NodeMetadata, PartitionMetadata } from '../../controller/metadata/image.ts'
 import { isMirrored } from '../../controller/metadata/mirror-state.ts'
 import { listedConfigs } from '../../controller/metadata/topic-defaults.ts'
 import { decodeResource } from '../../controller/requests/request-codec.ts'
-import type { ConfigResource } from '../../controller/requests/requests.ts'
 import { toErrorDetail } from '../../protocol/grpc/error-wire.ts'
-import type {
-  DescribeClusterResponse,
-  DescribeConfigsRequest,
-  DescribeConfigsResponse,
-  DescribeTopicsResponse,
-  NodeDescription,
-  PartitionDescription,
-  TopicDescription,
-} from '../../protocol/gen/tidemark/v1/cluster.ts'
-import type { ConfigDescription } from '../topics/operations/configs.ts'
-import type { ClusterDescription, DescribedTopic, TopicDescriptions } from '../topics/operations/topics.ts'
+import type { NodeDescription, PartitionDescription, TopicDescription } from '../../protocol/gen/tidemark/v1/cluster.ts'
+import type { RequestContext } from '../access/request-context.ts'
+import type { RequestOf, ResponseOf, Sent } from '../records/method.ts'
+import { type ConfigsDeps, describeConfigs } from '../topics/operations/configs.ts'
+import {
+  type DescribedTopic,
+  type DescribeTopicsRequest,
+  describeCluster,
+  describeTopics,
+  type TopicsDeps,
+} from '../topics/operations/topics.ts'
 
-export function encodeCluster({ nodes, ...cluster }: ClusterDescription): DescribeClusterResponse {
-  return { ...cluster, nodes: nodes.map(encodeNode) }
+export async function clusterDescription(context: RequestContext, broker: TopicsDeps): Promise<ResponseOf<'Cluster/DescribeCluster'>> {
+  const cluster = await describeCluster(context, broker)
+  return { ...cluster, nodes: cluster.nodes.map(encodeNode) }
 }
 
-export function encodeTopics({ metadataVersion, topics, nodes }: TopicDescriptions): DescribeTopicsResponse {
+export async function topicDescriptions(
+  context: RequestContext,
+  broker: TopicsDeps,
+  request: DescribeTopicsRequest,
+): Promise<ResponseOf<'Cluster/DescribeTopics'>> {
+  const { metadataVersion, topics, nodes } = await describeTopics(context, broker, request)
   return { metadataVersion, topics: topics.map(encodeTopic), nodes: nodes.map(encodeNode) }
+}
+
+/** Each result repeats the resource from the request, even if this version does not recognize its scope. */
+export async function configDescriptions(
+  context: RequestContext,
+  broker: ConfigsDeps,
+  { resources }: RequestOf<'Cluster/DescribeConfigs'>,
+): Promise<Sent<ResponseOf<'Cluster/DescribeConfigs'>>> {
+  const configs = await describeConfigs(context, broker, resources.map(decodeResource))
+  return { resources: configs.map(({ error, entries }, at) => ({ resource: resources[at], error: toErrorDetail(error), entries })) }
 }
 
 function encodeTopic({ name, error, topic }: DescribedTopic): TopicDescription {
@@ -77,23 +89,5 @@ function encodeNode(node: NodeMetadata): NodeDescription {
     nodeEpoch: node.nodeEpoch,
     diskMissingBytes: node.diskMissingBytes,
     degraded: demotionReasonOf(node),
-  }
-}
-
-export function decodeDescribeConfigsRequest({ resources }: DescribeConfigsRequest): ConfigResource[] {
-  return resources.map(decodeResource)
-}
-
-/**
- * Encodes the DescribeConfigs response. Each result repeats the resource from the request, even if this version does not recognize the
- * resource's scope.
- */
-export function encodeConfigs(configs: readonly ConfigDescription[], { resources }: DescribeConfigsRequest): DescribeConfigsResponse {
-  return {
-    resources: configs.map(({ error, entries }, index) => ({
-      resource: resources[index],
-      error: toErrorDetail(error),
-      entries: [...entries],
-    })),
   }
 }
