@@ -134,7 +134,7 @@ export class GroupCoordinator {
       ...parts,
       kind: GROUPS,
       openLog: (partition) => new PartitionShardLog(partition, runtime, time),
-      prepare: (groups) => this.#prepare([...groups]),
+      prepare: async () => {},
       activated: (shard) => {
         // Recompute all assignments, because topics may have changed while the groups had no coordinator.
         this.#rebalanceAll(shard, () => true)
@@ -208,12 +208,6 @@ export class GroupCoordinator {
     this.#expiryTimer.cancel()
     this.#unsubscribe()
     this.#shards.close(reason)
-  }
-
-  /** Loads the engine for regular expressions if the replayed groups need it. */
-  async #prepare(groups: readonly LiveGroup[]): Promise<void> {
-    const members = groups.flatMap(({ state }) => [...state.members.values()])
-    if (members.some(({ topicPattern }) => topicPattern !== '')) await this.patterns.load()
   }
 
   #onTick(shard: GroupShard): void {

@@ -1,13 +1,11 @@
 /**
  * Matches topic names against subscription patterns, and caches the results. RE2 runs in time proportional to the length of the name and
  * the size of the pattern, and patterns that are too large are rejected.
- *
- * The RE2 engine is loaded on first use.
  */
 import { LRUCache } from 'lru-cache'
+import { RE2JS } from 're2js'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { thrownMessage } from '../../runtime/identity.ts'
-import { invariant } from '../../runtime/invariant.ts'
 
 /** The maximum length of a topic pattern, in characters. */
 export const PATTERN_LENGTH_MAX = 256
@@ -21,22 +19,14 @@ const PATTERNS_MAX = 1000
 /** The maximum number of match results to cache per pattern. */
 const RESULTS_MAX = 100_000
 
-type Engine = typeof import('re2js').RE2JS
-
 interface Matcher {
   readonly isMatch: (name: string) => boolean
   readonly results: Map<string, boolean>
 }
 
 export class TopicPatterns {
-  #engine: Engine | undefined
   /** The compiled patterns. */
   readonly #matchers = new LRUCache<string, Matcher>({ max: PATTERNS_MAX })
-
-  /** Loads the RE2 engine. Must be awaited before `check` or `matches`. */
-  async load(): Promise<void> {
-    this.#engine ??= (await import('re2js')).RE2JS
-  }
 
   /** Throws `INVALID_REGULAR_EXPRESSION` if the pattern is malformed or too large. */
   check(pattern: string): void {
@@ -61,11 +51,10 @@ export class TopicPatterns {
   }
 
   #compile(pattern: string): Matcher {
-    invariant(this.#engine !== undefined, 'the engine is loaded before the first expression is used')
     if (pattern.length > PATTERN_LENGTH_MAX)
       throw invalid(pattern, `has ${pattern.length} characters, at most ${PATTERN_LENGTH_MAX} are allowed`)
     try {
-      const compiled = this.#engine.compile(pattern)
+      const compiled = RE2JS.compile(pattern)
       if (compiled.programSize() > PROGRAM_SIZE_MAX) throw invalid(pattern, 'is too large: use fewer repetitions')
       return { isMatch: (name) => compiled.matches(name), results: new Map() }
     } catch (error) {

@@ -81,10 +81,7 @@ export async function prepareHeartbeat(
     sessionTimeoutMs = config.groups.sessionTimeoutMs,
   }: Pick<Heartbeat, 'memberEpoch' | 'intent'> & { readonly topicPattern: string | undefined; readonly sessionTimeoutMs?: number },
 ): Promise<GroupShard> {
-  if (topicPattern !== '') {
-    await groups.patterns.load()
-    groups.patterns.check(topicPattern)
-  }
+  if (topicPattern !== '') groups.patterns.check(topicPattern)
   // Refresh the metadata before a join. Otherwise an existing partition could appear later, be mistaken for a new one, and be read from
   // its start. A member waits a third of its session for the response, and could never join if this wait were as long.
   if (memberEpoch === 0 && intent === 'stay') await waitAtMost(runtime.timers, sessionTimeoutMs / 4, catchUp.sync())

@@ -1,10 +1,9 @@
-import { beforeAll, describe, expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { ImageTopics } from '../../../broker/groups/image-topics.ts'
 import { TopicPatterns } from '../../../broker/groups/topic-patterns.ts'
 import { applyRecords, clusterOf, idOf } from '../../controller/fixtures.ts'
 
 const patterns = new TopicPatterns()
-beforeAll(() => patterns.load())
 
 const refused = expect.objectContaining({ code: 'INVALID_REGULAR_EXPRESSION' })
 

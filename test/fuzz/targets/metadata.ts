@@ -166,7 +166,6 @@ const groupTargets: readonly Target[] = [
   {
     name: 'subscription',
     what: 'regular expressions as topics: from JavaScript to RE2 (subscriptionTo), and matched against names (TopicPatterns)',
-    open: () => patterns.load(),
     seeds: () =>
       ['^orders-.*$', 'a|b', '(?i)x{3,5}', '[[:alpha:]]+', '(a+)+$', '\\p{Greek}', '^(?:orders|events)\\..+$'].map((one) =>
         Buffer.from(one),

@@ -75,7 +75,6 @@ async function matching(
   producers: readonly TransactionalProducer[],
 ): Promise<TransactionalProducer[]> {
   const patterns = new TopicPatterns()
-  await patterns.load()
   patterns.check(pattern)
   const matches = await mapInTurns(broker.runtime.timers, producers, ({ id }) => patterns.matches(pattern, id), MATCHES_PER_TURN)
   return producers.filter((_, at) => matches[at])

@@ -1,6 +1,5 @@
 /** A source cluster and a target cluster on one virtual clock. Advancing the target runs both, and checks the invariants of both. */
 // Preload lazily imported modules, because loading one from the real disk during a run takes real time.
-import 're2js'
 import { kafkaSource } from '../../../../broker/transport/kafka/source/kafka-source.ts'
 import '../../../../client/admin/mirror-calls.ts'
 import { type ClusterOptions, SimCluster } from '../../cluster.ts'
