@@ -33,13 +33,11 @@ export async function checkSettings(settings: MirrorSettings): Promise<void> {
     if (user === '' || password === '') throw invalid('SASL needs a user and a password')
   }
   if (schemaRegistry) parseRegistryUrl(schemaRegistry)
-  await patterns.load()
   for (const pattern of [topics, excludeTopics, groups]) if (pattern !== undefined) patterns.check(pattern)
 }
 
 /** Returns a test for the names that match `included`, which defaults to all, and do not match `excluded`. */
 export async function selector(included: string | undefined, excluded = ''): Promise<(name: string) => boolean> {
-  await patterns.load()
   return (name) => patterns.matches(included ?? '.*', name) && !patterns.matches(excluded, name)
 }
 
