@@ -8,7 +8,7 @@ const INTRODUCTION = `# Metrics
 
 This page is generated from the metric definitions in \`broker/\` by \`scripts/gen-docs.ts\`.
 
-Each node serves these metrics on \`/metrics\` in the Prometheus text format. Most metrics of a feature appear once the feature is in use.
+Each node serves these metrics on \`/metrics\` in the Prometheus text format. A metric with labels appears once it has a series.
 A node also reports the standard metrics of a Node.js process, such as \`tidemark_nodejs_eventloop_lag_p99_seconds\`, the p99 delay of the
 event loop. [Monitoring](../operations/monitoring.md) covers scraping, alerts and health warnings.`
 
