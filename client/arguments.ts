@@ -1,8 +1,5 @@
 /** Checks the types of the arguments that untyped code passes. `known-options.ts` checks options. */
 import { TidemarkError } from '../protocol/errors.ts'
-import type { Warnings } from './warnings.ts'
-
-export type Warner = Pick<Warnings, 'warn'>
 
 const NAMES_SHOWN_MAX = 5
 

@@ -36,26 +36,30 @@ const RETRY_MS = 100
  */
 const APPLY_TIMEOUT_MS = 30_000
 
-export interface RegistrationParts {
-  readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'random' | 'log'>
-  readonly controller: ActiveController
-  readonly view: MetadataView
-  readonly heartbeatIntervalMs: number
-  readonly sessionTimeoutMs: number
-  readonly node: Omit<RegisterNodeRequest, 'clusterId'>
+/** The state of the node's storage, which each heartbeat reports. */
+export interface NodeReports {
   /** True if the node's disk has failed, so it must not lead partitions. */
   readonly wantFence: () => boolean
   /** Bytes that must be freed before the node accepts records again. Undefined if there is enough space. */
   readonly diskMissingBytes: () => number | undefined
   /** See `HeartbeatRequest.syncMs`. */
   readonly takeSyncMs: () => number | undefined
-  readonly unreachable: () => readonly ReplicaState[]
-  /** Called after each heartbeat with the controller's metadata version, or with undefined if the request timed out. */
-  readonly onHeartbeat: (metadataVersion: number | undefined) => void
   /** Describes the logs that the controller needs to compare. */
   readonly logReports: () => readonly LogReport[]
   /** See `HeartbeatRequest.space`. */
   readonly spaceReport: () => SpaceReport | undefined
+}
+
+export interface RegistrationParts extends NodeReports {
+  readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'random' | 'log'>
+  readonly controller: ActiveController
+  readonly view: MetadataView
+  readonly heartbeatIntervalMs: number
+  readonly sessionTimeoutMs: number
+  readonly node: Omit<RegisterNodeRequest, 'clusterId'>
+  readonly unreachable: () => readonly ReplicaState[]
+  /** Called after each heartbeat with the controller's metadata version, or with undefined if the request timed out. */
+  readonly onHeartbeat: (metadataVersion: number | undefined) => void
   /** Updated with the cluster time from each heartbeat response. */
   readonly time: Pick<ClusterTime, 'update'>
 }

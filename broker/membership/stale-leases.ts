@@ -16,7 +16,10 @@ interface StaleLease {
 /** By node id. Includes expired leases. */
 export type StaleLeases = ReadonlyMap<number, StaleLease>
 
-/** How long a node can keep its lease after a change that it has missed. */
+/**
+ * How long a node can keep its lease after a change that it has missed. The lease lasts one session timeout, and a controller that has lost
+ * its quorum may renew it until it notices the loss.
+ */
 export function staleLeaseMsOf({ sessionTimeoutMs, electionTimeoutMs }: NodeConfig): number {
   return sessionTimeoutMs + DEPOSED_ELECTIONS * electionTimeoutMs
 }

@@ -17,7 +17,6 @@ import { MetadataObserver } from '../../controller/feed/metadata-observer.ts'
 import { MetadataView } from '../../controller/feed/metadata-view.ts'
 import { type PeerAddress, PeerChannels, type ProbeResult } from '../../controller/peers/peer-channels.ts'
 import type { RaftStore } from '../../controller/quorum/raft-store.ts'
-import type { LogReport, SpaceReport } from '../../controller/requests/requests.ts'
 import { StallDetector } from '../../controller/liveness/stall-detector.ts'
 import type { DataDirIdentity } from '../../log/directory/directory-owner.ts'
 import { formatAddress } from '../../protocol/naming/addresses.ts'
@@ -43,8 +42,8 @@ import { LinkMonitor } from '../membership/link-monitor.ts'
 import { leaveQuorum } from '../membership/lost-state.ts'
 import { type ClaimedDirectory, OtherCluster } from '../membership/other-cluster.ts'
 import { PROBE_TIMEOUT_MS, REGISTRATION_WAIT_MS, whenReachable } from '../membership/reachability.ts'
-import { DEPOSED_ELECTIONS } from '../membership/metadata-lease.ts'
-import { Registration } from '../membership/registration.ts'
+import { type NodeReports, Registration } from '../membership/registration.ts'
+import { staleLeaseMsOf } from '../membership/stale-leases.ts'
 
 /** Interval between `quorum.awaited` or `cluster.join-delayed` log events during startup. */
 const WAIT_LOG_INTERVAL_MS = 5000
@@ -178,12 +177,8 @@ export class NodeLifecycle {
 
   /** Upper bound, in milliseconds, on how long a former leader can keep acting after a failover. */
   get staleLeaderMaxMs(): number {
-    const { sessionTimeoutMs, electionTimeoutMs } = this.#config
     // A single-node cluster has no former leader on another node.
-    if (this.view.image.nodes.size <= 1) return 0
-    // A former leader stops when its metadata lease expires, after one session timeout. A controller that has lost its quorum may renew
-    // that lease until it notices the loss, so add that time.
-    return sessionTimeoutMs + DEPOSED_ELECTIONS * electionTimeoutMs
+    return this.view.image.nodes.size <= 1 ? 0 : staleLeaseMsOf(this.#config)
   }
 
   /** Resolves with the error if the node permanently loses its cluster membership. */
@@ -250,17 +245,9 @@ export class NodeLifecycle {
   }
 
   /** Finds the cluster and registers with it. Resolves once this node has applied its own registration. */
-  async join(node: {
-    readonly listening: readonly PeerAddress[]
-    readonly cleanShutdownEpoch: number
-    readonly wantFence: () => boolean
-    readonly diskMissingBytes: () => number | undefined
-    readonly takeSyncMs: () => number | undefined
-    readonly logReports: () => readonly LogReport[]
-    readonly spaceReport: () => SpaceReport | undefined
-  }): Promise<void> {
+  async join(listening: readonly PeerAddress[], cleanShutdownEpoch: number, reports: NodeReports): Promise<void> {
     const { nodeId, rack, machine, roles, join, heartbeatIntervalMs, sessionTimeoutMs } = this.#config
-    const address = this.#ownAddress(node.listening)
+    const address = this.#ownAddress(listening)
     this.#address = address
     const registration = new Registration({
       runtime: this.#runtime,
@@ -268,13 +255,9 @@ export class NodeLifecycle {
       view: this.view,
       heartbeatIntervalMs,
       sessionTimeoutMs,
-      wantFence: node.wantFence,
-      diskMissingBytes: node.diskMissingBytes,
-      takeSyncMs: node.takeSyncMs,
+      ...reports,
       unreachable: () => this.#links?.unreachable(this.controllerId) ?? [],
       onHeartbeat: (version) => void this.#observer?.expect(version).catch(() => {}),
-      logReports: node.logReports,
-      spaceReport: node.spaceReport,
       time: this.#options.time,
       node: {
         nodeId,
@@ -283,12 +266,12 @@ export class NodeLifecycle {
         starts: this.#identity.starts,
         imageOf: this.#identity.imageOf,
         ...address,
-        alternatives: this.#alternativeAddresses(node.listening),
+        alternatives: this.#alternativeAddresses(listening),
         rack,
         ...(machine.firstNodeId === undefined ? { machineNodeCount: machine.nodeCount } : { firstNodeId: machine.firstNodeId }),
         version: versionWithLevel(VERSION),
         roles: [...roles],
-        cleanShutdownEpoch: node.cleanShutdownEpoch,
+        cleanShutdownEpoch,
       },
     })
     this.#registration = registration

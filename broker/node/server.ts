@@ -12,7 +12,6 @@ import { MemoryRaftStore } from '../../controller/quorum/memory-raft-store.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { allBrokers, isAvailable } from '../../controller/metadata/lookup.ts'
 import type { RaftStore } from '../../controller/quorum/raft-store.ts'
-import type { LogReport, SpaceReport } from '../../controller/requests/requests.ts'
 import { DataDir } from '../../log/directory/data-dir.ts'
 import { formatAddress } from '../../protocol/naming/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -364,21 +363,13 @@ class Node implements RunningNode {
    */
   async #join(cluster: NodeLifecycle, dataDir: DataDir): Promise<void> {
     const { owner } = dataDir
-    const wantFence = (): boolean => dataDir.failure !== undefined
-    const diskMissingBytes = (): number | undefined => dataDir.health.missingBytes
-    const takeSyncMs = (): number | undefined => dataDir.health.latency.takeSampleMs()
-    const logReports = (): LogReport[] => this.#replication?.reporter.reports() ?? []
-    const spaceReport = (): SpaceReport | undefined => this.#broker && spaceReportOf(this.#broker, dataDir.health.spareBytes)
     try {
-      const { cleanShutdownEpoch } = owner
-      await cluster.join({
-        listening: this.#addresses,
-        cleanShutdownEpoch,
-        wantFence,
-        diskMissingBytes,
-        takeSyncMs,
-        logReports,
-        spaceReport,
+      await cluster.join(this.#addresses, owner.cleanShutdownEpoch, {
+        wantFence: () => dataDir.failure !== undefined,
+        diskMissingBytes: () => dataDir.health.missingBytes,
+        takeSyncMs: () => dataDir.health.latency.takeSampleMs(),
+        logReports: () => this.#replication?.reporter.reports() ?? [],
+        spaceReport: () => this.#broker && spaceReportOf(this.#broker, dataDir.health.spareBytes),
       })
     } catch (error) {
       if (TidemarkError.is(error) && error.code === 'DATA_DIR_OUTDATED') {
