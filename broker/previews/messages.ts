@@ -2,8 +2,12 @@
 export type {
   AlterTopicRequest,
   AlterTopicResponse,
+  DeleteAmqpResourceRequest,
+  DeleteAmqpResourceResponse,
   DeleteTopicRequest,
   DeleteTopicResponse,
+  DeleteUserRequest,
+  DeleteUserResponse,
   PurgeQueueRequest,
   PurgeQueueResponse,
 } from '../../protocol/gen/tidemark/v1/previews.ts'

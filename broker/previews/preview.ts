@@ -17,11 +17,13 @@ export interface Version {
   readonly losses: readonly string[]
   /** For a purge, the end of each partition. */
   readonly endOffsets: readonly number[]
+  /** For a complete purge, the bounds of the delayed records to cancel. */
+  readonly delayedBounds: string
 }
 
 const LISTED_MAX = 30
 
-export function previewOf(effects: readonly Effect[], basis: Omit<Version, 'losses'>): ChangePreview {
+export function previewOf(effects: readonly Effect[], basis: Partial<Omit<Version, 'losses'>> = {}): ChangePreview {
   const losses = effects.flatMap(({ loss }) => loss ?? [])
   const texts = effects.slice(0, LISTED_MAX).map(({ text }) => text)
   if (effects.length > LISTED_MAX) texts.push(`This list leaves out ${counted(effects.length - LISTED_MAX, 'more effect')}.`)
@@ -34,10 +36,15 @@ export function confirmedVersion(confirm: string, topic: TopicMetadata, effects:
   const version = decodeVersion(confirm)
   if (version.topicId !== topic.topicId) throw outdated(`Topic ${topic.name} was deleted and created again.`)
   if (topic.changedVersion > version.metadataVersion) throw outdated(`The settings or partitions of ${topic.name} have changed.`)
-  const shown = new Set(version.losses)
+  checkShown(confirm, effects)
+  return version
+}
+
+/** Throws `INVALID_UPDATE_VERSION` if the change now causes a loss that the preview lacks. */
+export function checkShown(confirm: string, effects: readonly Effect[]): void {
+  const shown = new Set(decodeVersion(confirm).losses)
   const added = effects.find(({ loss }) => loss !== undefined && !shown.has(loss))
   if (added !== undefined) throw outdated(added.text)
-  return version
 }
 
 export function outdated(reason: string): TidemarkError {
@@ -46,10 +53,11 @@ export function outdated(reason: string): TidemarkError {
 
 function decodeVersion(text: string): Version {
   try {
-    const { topicId, metadataVersion, losses, endOffsets } = JSON.parse(Buffer.from(text, 'base64url').toString())
+    const fields = JSON.parse(Buffer.from(text, 'base64url').toString())
+    const { topicId, metadataVersion = 0, losses, endOffsets = [], delayedBounds = '' } = fields
     const isOffset = (value: number): boolean => Number.isSafeInteger(value) && value >= 0
     if (isOffset(metadataVersion) && Array.isArray(losses) && endOffsets.every(isOffset))
-      return { topicId, metadataVersion, losses, endOffsets }
+      return { topicId, metadataVersion, losses, endOffsets, delayedBounds: String(delayedBounds) }
   } catch {
     // Reported below, like any other malformed version.
   }

@@ -4,6 +4,7 @@ import type { AmqpResource, DeleteAmqpOptions } from '../../client/index.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { collect, pairOf } from '../terminal/arguments.ts'
 import { note, printOne, printRows, type Row } from '../terminal/output.ts'
+import { confirmPreviewed, isPrompted } from '../terminal/previewed.ts'
 import { confirm } from '../terminal/prompt.ts'
 import type { ImportFlags } from './import.ts'
 import { titleOf } from './titles.ts'
@@ -94,8 +95,14 @@ async function declare(resource: AmqpResource, options: GlobalOptions): Promise<
 
 async function remove(resource: AmqpResource, options: GlobalOptions & Flags): Promise<void> {
   const { ifUnused = false, ifEmpty = false } = options
-  await confirm(`Delete ${titleOf(resource)}${DELETED_WITH[resource.kind]}`, options)
-  await withClient(options, ({ admin }) => admin.amqp.delete(resource, { ifUnused, ifEmpty }))
+  const isPreviewed = isPrompted(options) && resource.kind !== 'binding' && !ifUnused && !ifEmpty
+  const action = `Delete ${titleOf(resource)}${DELETED_WITH[resource.kind]}`
+  if (!isPreviewed) await confirm(action, options)
+  await withClient(options, async ({ admin }) =>
+    isPreviewed
+      ? confirmPreviewed(action, await admin.previews.deleteAmqp(resource), options)
+      : admin.amqp.delete(resource, { ifUnused, ifEmpty }),
+  )
   note(`${titleOf(resource)} deleted`)
 }
 

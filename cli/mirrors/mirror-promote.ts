@@ -4,6 +4,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { plural } from '../terminal/arguments.ts'
 import { note, plainTable, printRows, type Row } from '../terminal/output.ts'
+import { isPrompted } from '../terminal/previewed.ts'
 import { confirm } from '../terminal/prompt.ts'
 import { partitionRow } from './mirror-output.ts'
 
@@ -22,7 +23,8 @@ export function promote(name: string, { topic: topics, force = false }: PromoteF
     if (force && pending.length > 0) warnAboutLoss(mirror, pending)
     const subject = `${topics?.join(', ') ?? 'all topics'} of mirror ${name}`
     await confirm(`${force ? 'Force the promotion of' : 'Promote'} ${subject}, which ends the copying permanently`, options)
-    const ends = await mirrors.promote(name, { force, ...(topics !== undefined && { topics }) })
+    const expectedTopics = isPrompted(options) ? [...new Set(pending.map(({ topic }) => topic))] : []
+    const ends = await mirrors.promote(name, { force, expectedTopics, ...(topics !== undefined && { topics }) })
     await printRows(ends.map(options.output === 'table' ? endRow : (end) => ({ ...end })), options.output)
     for (const { topic, partition, abortedTransactions } of ends)
       for (const { producerId, firstOffset } of abortedTransactions)

@@ -212,7 +212,7 @@ async function purge(
   options: GlobalOptions & { readonly complete?: boolean; readonly freeDedupe?: boolean },
 ): Promise<void> {
   const jobs = `jobs of group ${group} on topic ${topic}`
-  const isPreviewed = isPrompted(options) && options.complete !== true
+  const isPreviewed = isPrompted(options)
   if (!isPreviewed)
     await confirm(
       options.complete
@@ -223,9 +223,9 @@ async function purge(
   await withClient(options, async ({ admin }) => {
     // Report a mistyped name instead of creating a queue for it.
     await describeExisting(admin, { topic, group })
-    const { freeDedupe = false } = options
+    const { freeDedupe = false, complete = false } = options
     if (isPreviewed) {
-      const change = await admin.previews.purgeQueue({ topic, group }, { freeDedupe })
+      const change = await admin.previews.purgeQueue({ topic, group }, { freeDedupe, complete })
       return note(`${plural(await confirmPreviewed(`Purge the ${jobs}`, change, options), 'job')} purged`)
     }
     if (options.complete !== true) return note(`${plural(await admin.queues.purge({ topic, group }, { freeDedupe }), 'job')} purged`)

@@ -3,6 +3,7 @@ import type { Command } from 'commander'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { note, printRows } from '../terminal/output.ts'
+import { confirmPreviewed, isPrompted } from '../terminal/previewed.ts'
 import { confirm, promptSecret } from '../terminal/prompt.ts'
 import { readSecretFile, readSecretStdin } from '../terminal/secret-input.ts'
 
@@ -100,10 +101,11 @@ function list(options: GlobalOptions): Promise<void> {
 }
 
 async function remove(names: readonly string[], options: GlobalOptions): Promise<void> {
-  await confirm(`Delete ${names.join(', ')} with all tokens and ACLs`, options)
+  if (!isPrompted(options)) await confirm(`Delete ${names.join(', ')} with all tokens and ACLs`, options)
   await withClient(options, async ({ admin }) => {
     for (const name of names) {
-      await admin.users.delete(name)
+      if (isPrompted(options)) await confirmPreviewed(`Delete ${name}`, await admin.previews.deleteUser(name), options)
+      else await admin.users.delete(name)
       note(`${name} deleted`)
     }
   })

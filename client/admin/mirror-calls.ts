@@ -111,10 +111,11 @@ function gapOf(listed: Partial<MirrorPartition> | undefined): MirrorGap {
 }
 
 export async function promoteMirror(client: ClusterClient, name: string, options: PromoteMirrorOptions): Promise<PromotedPartition[]> {
-  checkKnown(options, { topics: true, force: true, signal: true }, 'a promotion')
-  const { topics, force = false, signal } = options
+  checkKnown(options, { topics: true, expectedTopics: true, force: true, signal: true }, 'a promotion')
+  const { topics, expectedTopics = [], force = false, signal } = options
   checkTypes('boolean', { force })
-  const { partitions } = await longChange(client, 'promoteMirror', { name, topics: namesOf(topics), force }, new Attempts({ signal }))
+  const request = { name, topics: namesOf(topics), expectedTopics: expectedTopics.map(nameOf), force }
+  const { partitions } = await longChange(client, 'promoteMirror', request, new Attempts({ signal }))
   return partitions.map(({ topic, partition, endOffset, lastTimestampMs, abortedTransactions: aborted }) => {
     const abortedTransactions = aborted.map((one) => withJson({ ...one, firstOffset: BigInt(one.firstOffset) }))
     return withJson({ topic, partition, endOffset: BigInt(endOffset), lastTimestampMs, abortedTransactions })

@@ -155,6 +155,8 @@ export interface ResumeMirrorOptions extends AdminCall {
 export interface PromoteMirrorOptions extends AdminCall {
   /** Default: the whole mirror, which then copies nothing more. */
   readonly topics?: readonly TopicName[]
+  /** Throws `MIRROR_NOT_READY` instead of promoting a topic that is not in this list. A node of version 0.4.0 ignores it. */
+  readonly expectedTopics?: readonly TopicName[]
   /** Promotes without contacting the source. Records that were not copied are lost, and new records reuse their offsets. */
   readonly force?: boolean
 }

@@ -7,6 +7,8 @@ import { checkQueueName } from '../queue/settings.ts'
 import { nameOf, type TopicName } from '../topic.ts'
 import type { UnaryCalls } from '../transport/transport.ts'
 import type { AdminCall } from './admin-call.ts'
+import { wireResource } from './amqp-admin.ts'
+import type { AmqpResource } from './amqp-types.ts'
 import { Attempts } from './changes.ts'
 
 /** A change that has not been made yet. */
@@ -54,14 +56,34 @@ export class PreviewAdmin {
     })
   }
 
-  /** Previews the purge of a queue. The confirmation keeps newer jobs, and returns the number of discarded ones. */
+  /** Previews the deletion of a user with its tokens and ACLs. Throws `UNKNOWN_USER`. */
+  async deleteUser(user: string, options: AdminCall = {}): Promise<PreviewedChange> {
+    checkCall(options, 'previews.deleteUser', { user })
+    return previewed(await this.#client.call('deleteUser', { user }, options), async (confirm, call) => {
+      await confirmed(this.#client, 'deleteUser', { user, confirm }, call)
+    })
+  }
+
+  /** Previews the deletion of an exchange or an AMQP queue with its bindings, messages and consumers. Throws `UNKNOWN_AMQP_RESOURCE`. */
+  async deleteAmqp(exchangeOrQueue: AmqpResource, options: AdminCall = {}): Promise<PreviewedChange> {
+    checkCall(options, 'previews.deleteAmqp')
+    const resource = wireResource(exchangeOrQueue)
+    return previewed(await this.#client.call('deleteAmqpResource', { resource }, options), async (confirm, call) => {
+      await confirmed(this.#client, 'deleteAmqpResource', { resource, confirm }, call)
+    })
+  }
+
+  /**
+   * Previews the purge of a queue, or with `complete` that of `queues.purgeCompletely`. The confirmation keeps newer jobs and delayed
+   * records, and returns the number of discarded jobs.
+   */
   async purgeQueue(
     queue: { readonly topic: TopicName; readonly group: string },
-    options: AdminCall & { readonly freeDedupe?: boolean } = {},
+    options: AdminCall & { readonly freeDedupe?: boolean; readonly complete?: boolean } = {},
   ): Promise<PreviewedChange<number>> {
-    checkKnown(options, { freeDedupe: true, signal: true }, 'previews.purgeQueue')
+    checkKnown(options, { freeDedupe: true, complete: true, signal: true }, 'previews.purgeQueue')
     const { topic, group } = checkQueueName({ ...queue, topic: nameOf(queue?.topic) })
-    const request = { topic, group, freeDedupe: options.freeDedupe ?? false }
+    const request = { topic, group, freeDedupe: options.freeDedupe ?? false, complete: options.complete ?? false }
     return previewed(await this.#client.call('purgeQueue', request, { signal: options.signal }), async (confirm, call) => {
       return (await confirmed(this.#client, 'purgeQueue', { ...request, confirm }, call)).purged
     })

@@ -2,13 +2,14 @@
  * Lists the jobs of a queue by state, one page at a time. `PeekJobs` selects the jobs that the queue tracks. The others have no index by
  * state, so they are searched with `DescribeJobs`, from the newest offset backwards.
  */
-import { numberOf } from '../parts/format.ts'
+import { count, numberOf } from '../parts/format.ts'
 import { call, CallError, checked } from './call.ts'
 import { type WithContent, withContent } from './decoding.ts'
+import { isDenied } from './failures.ts'
 import { DESCRIBED_MAX, idOfDelayed, isFinal, type Status, stateOf, statesOf } from './jobs.ts'
 import type { PartitionLog } from './nodes.ts'
 import { usedSpans } from './offsets.ts'
-import { type QueueName, queuePartitionsOf } from './queues.ts'
+import { delayedCountsOf, type QueueName, queuePartitionsOf } from './queues.ts'
 import { LINE_BYTES, readRecords } from './records.ts'
 import { topicNamed } from './topics.ts'
 
@@ -46,6 +47,7 @@ const PAGE_PARTITIONS = 25
 const SEARCH_MS = 2000
 /** A search of the delayed records reads at most this many pages, because every poll repeats it. */
 const DELAYED_PAGES = 10
+const COUNTED_MAX = DELAYED_PAGES * PAGE_JOBS
 
 /** Fills a page equally from the partitions that have more jobs. The cursor has their positions, and they take turns if there are many. */
 function acrossPartitions(order: 1 | -1, list: (part: Part) => Promise<Listed>): JobLister {
@@ -190,6 +192,26 @@ export function delayedJobs(wanted: 'pending' | 'cancelled'): JobLister {
       if (next === '') break
     }
     return { rows, next }
+  }
+}
+
+/** The number of delayed records of the topic without the cancelled jobs, or an upper bound if not all of them can be checked. */
+export async function delayedJobCount(queue: QueueName, signal: AbortSignal): Promise<string> {
+  const total = (await delayedCountsOf(signal, queue.topic)).get(queue.topic) ?? 0
+  if (total === 0) return '0'
+  if (total > COUNTED_MAX) return `up to ${count(total)}`
+  try {
+    const request = { topic: queue.topic, limit: COUNTED_MAX }
+    const { records, nextCursor } = await call('Schedules', 'listDelayedRecords', request, { signal })
+    const states = await statesOf(
+      records.flatMap((record) => idOfDelayed(queue, record) ?? []),
+      signal,
+    )
+    const cancelled = [...states.values()].filter((state) => state === 'cancelled').length
+    return nextCursor === '' ? count(records.length - cancelled) : `up to ${count(total - cancelled)}`
+  } catch (error) {
+    if (isDenied(error)) return `up to ${count(total)}`
+    throw error
   }
 }
 

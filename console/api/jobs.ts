@@ -3,10 +3,10 @@ import type { JobStatus } from '../../protocol/gen/tidemark/v1/jobs.ts'
 import type { PendingRecord } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { SHOWN_MAX } from '../parts/content.ts'
 import { numberOf } from '../parts/format.ts'
-import { call, type Json } from './call.ts'
+import { CallError, call, type Json } from './call.ts'
 import { headersOf, withContent } from './decoding.ts'
 import { isOutOfRange, isPermanent } from './failures.ts'
-import { dueMsOf, headerOf, idOfJob, type JobPlace, placeOfJob } from './job-ids.ts'
+import { dependenciesOf, dueMsOf, headerOf, idOfJob, type JobPlace, placeOfJob } from './job-ids.ts'
 import type { QueueName } from './queues.ts'
 import { type Message, readRecords } from './records.ts'
 
@@ -55,6 +55,25 @@ export async function canResume({ id, offset }: NonNullable<Status['cause']>, si
   const request = { ...placeOfJob(id), byId: { ids: [id] }, omitsResults: true, omitsCauses: true }
   const [job] = (await call('Jobs', 'describeJobs', request, { signal })).jobs
   return stateOf(job) === 'failed' && numberOf((job?.duplicateOf ?? job)?.offset) === numberOf(offset)
+}
+
+/** The most jobs that `failedFlowOf` looks up. */
+const FLOW_MAX = 200
+
+export type FailedJob = JobPlace & { readonly id: string; readonly failedMs: Status['finishedMs'] }
+
+/** A failed job and its failed dependencies, direct and indirect. Each job comes after its dependencies. */
+export async function failedFlowOf(id: string, signal: AbortSignal, seen = new Set<string>()): Promise<FailedJob[]> {
+  const place = placeOfJob(id)
+  if (place === undefined || seen.has(id)) return []
+  if (seen.add(id).size > FLOW_MAX) throw new CallError('LIMIT_EXCEEDED', `The job has over ${FLOW_MAX} dependencies. Retry them in parts.`)
+  const job = { ...place, id }
+  const status = await describeJob(job, signal)
+  if (status === undefined || stateOf(status) !== 'failed') return []
+  const record = await recordOfJob(job, status, signal)
+  const flow: FailedJob[] = []
+  for (const dependency of record ? dependenciesOf(job.topic, record) : []) flow.push(...(await failedFlowOf(dependency, signal, seen)))
+  return [...flow, { ...job, failedMs: status.finishedMs }]
 }
 
 export function idOfDelayed(queue: QueueName, { partition, record }: Json<PendingRecord>): string | undefined {

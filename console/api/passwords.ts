@@ -2,6 +2,7 @@
 import type { SaltedPassword } from '../../protocol/gen/tidemark/v1/access.ts'
 import { base64Of } from './base64.ts'
 import { call, CallError, checked, type Json } from './call.ts'
+import { checkUpgraded } from './session.ts'
 
 /** The mechanisms that Kafka clients support, as in `protocol/scram.ts`. */
 const MECHANISMS = [
@@ -20,6 +21,7 @@ const SALT_BYTES = 16
 export async function setPassword(user: string, password: string, { ifAbsent }: { readonly ifAbsent: boolean }): Promise<void> {
   if (!isSecureContext)
     throw new CallError('UNSUPPORTED', 'To set a password, open the console over HTTPS or on the machine where the node runs.')
+  if (ifAbsent) await checkUpgraded('set a first password')
   const set = await Promise.all(MECHANISMS.map((one) => salted(user, password, one)))
   checked((await call('Access', 'alterPasswords', { set, ifAbsent })).users[0])
 }

@@ -1,5 +1,5 @@
 /** The current user, the serving node and the user's permissions. The console hides actions that the user is not permitted to perform. */
-import { httpRequest, isLoggedIn, setOwnNode } from './call.ts'
+import { CallError, call, httpRequest, isLoggedIn, setOwnNode } from './call.ts'
 import { syncClock } from './clock.ts'
 import { shared } from './shared.ts'
 import { useLoaded } from './use-loaded.ts'
@@ -55,7 +55,14 @@ export interface UserPermissions {
 
 /** The user's permissions on the cluster and on the given topic, group and subject. Everything is denied until they have loaded. */
 export function usePermissions(resource: Resource = {}): UserPermissions {
-  const { value } = useLoaded(() => loadSession(resource), [resource], 0)
+  const { value } = useLoaded(() => loadSession(resource), [resource])
   const allows: UserPermissions['allows'] = (operation, type) => value?.allowed[type].includes(operation) === true
   return { allows, canChange: (operation, type) => value?.mode === 'on' && allows(operation, type) }
+}
+
+/** Guards a request with a condition that a node below feature level 9 would ignore. Any node can be the one that evaluates it. */
+export async function checkUpgraded(change: string): Promise<void> {
+  const { nodes } = await call('Cluster', 'describeCluster', {})
+  if (nodes.some(({ featureLevel = 0 }) => Number(featureLevel) < 9))
+    throw new CallError('UPGRADE_REQUIRED', `Until every node is upgraded, use the command line to ${change}.`, 'failed')
 }

@@ -3,8 +3,9 @@ import { useState } from 'preact/hooks'
 import type { AmqpResource } from '../../protocol/gen/tidemark/v1/amqp.ts'
 import { call, type Json } from '../api/call.ts'
 import { Dialog } from '../parts/dialog.tsx'
+import { confirming, type Previewed, presentEffects } from '../parts/effects.tsx'
 import { Choice, TextArea, TextField } from '../parts/field.tsx'
-import { plural } from '../parts/format.ts'
+import { PreviewDialog } from '../parts/preview-dialog.tsx'
 
 export type Resource = Json<AmqpResource>
 
@@ -23,12 +24,6 @@ const DEFAULTS = {
   arguments: '',
 }
 const TYPES = Object.fromEntries(['direct', 'fanout', 'topic', 'headers', 'x-delayed-message'].map((type) => [type, type]))
-
-const DELETION_EFFECTS: Readonly<Record<string, string>> = {
-  exchange: 'Its bindings are deleted too, and publishing to it fails.',
-  queue: 'Its messages and bindings are deleted too, and its consumers are cancelled.',
-  binding: 'Messages that match no other binding become unroutable.',
-}
 
 export function titleOf({ kind, name, source, destinationType, destination, routingKey, argumentsText }: Resource): string {
   if (name !== undefined) return `${kind} ${name}`
@@ -71,27 +66,23 @@ export function DeclareResource({ kind, onClose }: Events & { readonly kind: str
 }
 
 export function DeleteResource({ resource, onClose }: Events & { readonly resource: Resource }) {
-  const { kind, name, vhost, ready, consumers } = resource
-  // A queue that is shown as empty or unused is deleted only if it still is.
-  const remove = () => call('Amqp', 'deleteAmqp', { resource, ifEmpty: Number(ready) === 0, ifUnused: Number(consumers) === 0 })
-  return (
-    <Dialog
-      title={`Delete ${kind}`}
-      action="Delete"
-      onAction={remove}
-      onClose={onClose}
-      isDangerous
-      {...(name !== undefined && { confirmName: name })}
-    >
-      <p>
-        This deletes the {titleOf(resource)} in the virtual host <b>{vhost}</b>. {DELETION_EFFECTS[kind]}
-      </p>
-      {kind === 'queue' && (
+  const { kind, name, vhost } = resource
+  const common = { title: `Delete ${kind}`, action: 'Delete', onClose, isDangerous: true }
+  if (name === undefined)
+    return (
+      <Dialog {...common} onAction={() => call('Amqp', 'deleteAmqp', { resource })}>
         <p>
-          It has {ready === undefined ? 'an unknown number of messages' : plural(Number(ready), 'ready message')} and{' '}
-          {plural(Number(consumers), 'consumer')}.
+          This deletes the {titleOf(resource)} in the virtual host <b>{vhost}</b>. Messages that match no other binding become unroutable.
         </p>
-      )}
-    </Dialog>
+      </Dialog>
+    )
+  return (
+    <PreviewDialog<Previewed>
+      {...common}
+      preview={(signal) => call('Previews', 'deleteAmqpResource', { resource }, { signal })}
+      keys={[]}
+      present={(previewed) => presentEffects(previewed, name)}
+      onAction={(previewed) => call('Previews', 'deleteAmqpResource', { resource, ...confirming(previewed) })}
+    />
   )
 }

@@ -3,10 +3,12 @@ import { useState } from 'preact/hooks'
 import type { SkipReason } from '../../protocol/jobs/dead-letters.ts'
 import { call } from '../api/call.ts'
 import { redriveLetter } from '../api/dead-letters.ts'
-import { isFinal, type JobName, type Letter, type Status, stateOf } from '../api/jobs.ts'
+import { type FailedJob, failedFlowOf, isFinal, type JobName, type Letter, type Status, stateOf } from '../api/jobs.ts'
 import type { QueueName } from '../api/queues.ts'
 import { usePermissions } from '../api/session.ts'
 import { Dialog } from '../parts/dialog.tsx'
+import { plural } from '../parts/format.ts'
+import { PreviewDialog } from '../parts/preview-dialog.tsx'
 import { go, hrefOf } from '../parts/route.ts'
 import { SKIPPED } from './dead-letter-dialog.tsx'
 
@@ -62,6 +64,37 @@ export function JobActions({ job, status }: { readonly job: JobName; readonly st
             </label>
           )}
         </Dialog>
+      )}
+    </>
+  )
+}
+
+/** Retries a job together with its failed dependencies, which a redrive of the first failure does not resume. */
+export function RetryFlow({ job, id }: { readonly job: JobName; readonly id: string }) {
+  const [isOpen, setOpen] = useState(false)
+  if (!usePermissions(job).canChange('read', 'group')) return null
+  const retry = async (flow: readonly FailedJob[]): Promise<void> => {
+    for (const failed of flow) await call('Jobs', 'retryJob', failed)
+  }
+  const present = (flow: readonly FailedJob[]) => ({
+    effect: <p>{plural(flow.length, 'failed job')} will run again, dependencies first. A job that fails again meanwhile is skipped.</p>,
+    isDisabled: flow.length === 0,
+  })
+  return (
+    <>
+      <button type="button" class="small" onClick={() => setOpen(true)}>
+        Retry with dependencies …
+      </button>
+      {isOpen && (
+        <PreviewDialog
+          title="Retry with dependencies"
+          action="Retry"
+          preview={(signal) => failedFlowOf(id, signal)}
+          keys={[id]}
+          present={present}
+          onAction={retry}
+          onClose={() => setOpen(false)}
+        />
       )}
     </>
   )

@@ -36,7 +36,7 @@ const LISTS = new Map<string, readonly [label: string, list: JobLister, columns:
   ['jobs', ['Next jobs', trackedJobs('any'), UNFINISHED, 'If many jobs wait for one key, only Waiting lists all of them.']],
   ['waiting', ['Waiting jobs', searchedJobs('waiting'), UNFINISHED]],
   ['blocked', ['Blocked jobs', trackedJobs('blocked'), UNFINISHED, 'Jobs that the queue has read, and whose dependencies are unfinished.']],
-  ['delayed', ['Delayed jobs', delayedJobs('pending'), [timeColumn('Due')], 'The count includes cancelled jobs until they are due.']],
+  ['delayed', ['Delayed jobs', delayedJobs('pending'), [timeColumn('Due')]]],
   ['running', ['Jobs in flight', trackedJobs('leased'), [...UNFINISHED, WORKER]]],
   ['retrying', ['Jobs waiting for a retry', trackedJobs('delayed'), [ATTEMPTS, NEXT_ATTEMPT, LAST_ERROR]]],
   ['completed', ['Completed jobs', searchedJobs('completed'), FINISHED, 'Jobs without an id or a result are only in All finished.']],

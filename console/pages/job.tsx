@@ -1,6 +1,7 @@
 /** One job of a queue: its state, error, result, dependencies and record. */
 import type { ComponentChildren } from 'preact'
 import { useLayoutEffect, useState } from 'preact/hooks'
+import { clusterNow } from '../api/clock.ts'
 import { contentsOf } from '../api/decoding.ts'
 import { dependenciesOf, dueMsOf, headerOf, idOfJob, placeOfJob } from '../api/job-ids.ts'
 import {
@@ -26,7 +27,7 @@ import { JobState } from '../parts/job-state.tsx'
 import { Details } from '../parts/message.tsx'
 import { Loading, Problem } from '../parts/notices.tsx'
 import { go, hrefOf, type Route, setQuery } from '../parts/route.ts'
-import { JobActions, Redrive } from './job-actions.tsx'
+import { JobActions, Redrive, RetryFlow } from './job-actions.tsx'
 
 const DEPENDENCIES_STEP = 100
 
@@ -107,7 +108,7 @@ function MissingJob({ status: { id = '', reason } }: { readonly status: Status }
     <section aria-label="Job" class="job">
       <div>
         <div class="bar">
-          <JobState state="not scheduled" />
+          <JobState state={dueMs > clusterNow() ? 'cancelled' : 'cancelled or removed'} />
         </div>
         <Facts facts={{ Id: id, 'Was due': timeInSeconds(dueMs), Reason: reason }} />
       </div>
@@ -147,7 +148,7 @@ function JobFacts({ job, status, record }: { readonly job: JobName; readonly sta
     'Recent errors': recentErrorsOf(status),
     Finished: numberOf(finishedMs) > 0 && timeInSeconds(finishedMs),
     Reason: reason,
-    'Caused by': cause && <Cause job={job} cause={cause} />,
+    'Caused by': cause && <Cause job={job} id={id} cause={cause} />,
     'Duplicate of, or redriven as': duplicateOf && (
       <a href={hrefOf(['queues', job.topic, job.group], { tab: 'job', ...duplicateOf })}>
         partition {duplicateOf.partition}, offset {duplicateOf.offset}
@@ -171,7 +172,7 @@ function recentErrorsOf({ errors, nextAttemptMs }: Status): ComponentChildren {
   ))
 }
 
-function Cause({ job, cause }: { readonly job: JobName; readonly cause: NonNullable<Status['cause']> }) {
+function Cause({ job, id, cause }: { readonly job: JobName; readonly id: string; readonly cause: NonNullable<Status['cause']> }) {
   const { value: isResumable, error } = useLoaded((signal) => canResume(cause, signal), [cause])
   return (
     <>
@@ -181,9 +182,10 @@ function Cause({ job, cause }: { readonly job: JobName; readonly cause: NonNulla
         <div class="hint">
           {isResumable
             ? 'Retry that job to resume this one.'
-            : 'That job was redriven or its outcome is gone, so it does not resume this one. Retry the failed dependencies below, if there are any, and then this job.'}
+            : 'That job was redriven or its outcome is gone, so it does not resume this one.'}
         </div>
       )}
+      {isResumable === false && id !== '' && <RetryFlow job={job} id={id} />}
     </>
   )
 }

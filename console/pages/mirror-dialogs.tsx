@@ -91,6 +91,8 @@ function Promote({ mirror: { name, partitions }, onDone, onClose }: Props) {
   const [topic, setTopic] = useState('')
   const [force, setForce] = useState(false)
   const pending = partitions.filter(({ state }) => state !== 'promoted')
+  // The page refreshes the partitions, but the topics must not change while the user decides.
+  const [expectedTopics] = useState(() => [...new Set(pending.map((one) => one.topic))])
   const selected = pending.filter((one) => topic === '' || one.topic === topic)
   const lag = selected.reduce((sum, one) => sum + numberOf(one.lag), 0)
   const isCurrent = selected.every((one) => one.state === 'copying' && one.lag !== undefined)
@@ -99,13 +101,14 @@ function Promote({ mirror: { name, partitions }, onDone, onClose }: Props) {
     : `is unknown${lag > 0 ? `, but at least ${plural(lag, 'record')}` : ''}`
   const lagMs = selected.reduce((max, one) => Math.max(max, numberOf(one.lagMs)), 0)
   const promote = async (): Promise<void> => {
-    const { partitions: ends } = await call('Mirrors', 'promoteMirror', { name, ...(topic !== '' && { topics: [topic] }), force })
+    const request = { name, ...(topic !== '' && { topics: [topic] }), expectedTopics, force }
+    const { partitions: ends } = await call('Mirrors', 'promoteMirror', request)
     const aborted = ends.flatMap((end) =>
       end.abortedTransactions.map((one) => `producer ${one.producerId} at offset ${one.firstOffset} of ${end.topic}-${end.partition}`),
     )
     onDone(aborted.map((text) => `The transaction of ${text} is aborted here, but may have committed at the source.`))
   }
-  const options = { '': 'All topics', ...Object.fromEntries(pending.map((one) => [one.topic, one.topic])) }
+  const options = { '': `All (${plural(expectedTopics.length, 'topic')})`, ...Object.fromEntries(expectedTopics.map((one) => [one, one])) }
   return (
     <Dialog title={`Promote ${name}`} action="Promote" onAction={promote} onClose={onClose} isDangerous confirmName={name}>
       <p>Copying ends permanently, and the topics become writable. Stop the producers of the source first.</p>

@@ -2,7 +2,8 @@
 import { useEffect, useState } from 'preact/hooks'
 import type { QueueDescription } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { call, type Json } from '../api/call.ts'
-import { delayedCountsOf, type QueueName, queuePartitionsOf, sumOf } from '../api/queues.ts'
+import { delayedJobCount } from '../api/job-lists.ts'
+import { type QueueName, queuePartitionsOf, sumOf } from '../api/queues.ts'
 import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { confirming, type Previewed, presentEffects } from '../parts/effects.tsx'
@@ -36,7 +37,7 @@ const TABS = {
 export function QueuePage({ topic, group, route }: QueueName & { readonly route: Route }) {
   const name = { topic, group }
   const { value, error } = useLoaded((signal) => queuePartitionsOf(name, signal), [name], 2000)
-  const delayed = useLoaded((signal) => delayedCountsOf(signal, topic), [topic]).value
+  const delayed = useLoaded((signal) => delayedJobCount(name, signal), [name]).value
   const title = useTitle(name)
   const { canChange } = usePermissions(name)
   const [isPurging, setPurging] = useState(false)
@@ -68,7 +69,7 @@ export function QueuePage({ topic, group, route }: QueueName & { readonly route:
             <Figure label="Ready">{count(sum.ready)}</Figure>
             <Figure label="In flight">{count(sum.leased)}</Figure>
             <Figure label="Retrying">{count(sum.delayed)}</Figure>
-            <Figure label="Delayed">{delayed === undefined ? '–' : count(delayed.get(topic))}</Figure>
+            <Figure label="Delayed">{delayed ?? '–'}</Figure>
             <Figure label="Oldest">{span(sum.oldestAgeMs)}</Figure>
             <BacklogFigures name={name} />
           </dl>

@@ -95,7 +95,7 @@ export function TopicQueues({ topic }: { readonly topic: string }) {
 function Queues({ searchText }: { readonly searchText: string }) {
   const { value, error } = useLoaded(queuesOf, [])
   const delayed = useLoaded(delayedCountsOf, []).value
-  const columns = delayed?.size ? [...COLUMNS, countColumn('Delayed', ({ topic }) => delayed.get(topic) ?? 0)] : COLUMNS
+  const columns = delayed?.size ? [...COLUMNS, countColumn('Delayed records', ({ topic }) => delayed.get(topic) ?? 0)] : COLUMNS
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   return (
     <>

@@ -4,6 +4,7 @@ import { call } from '../api/call.ts'
 import { lagOf, type TopicRoute } from '../api/routes.ts'
 import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
+import { useRecheck } from '../api/use-recheck.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { conditionsOf, FilterField } from '../parts/field.tsx'
 import { count, numberOf } from '../parts/format.ts'
@@ -93,6 +94,7 @@ function ChangeDialog({ route, change, onClose }: ChangeProps) {
   const [initialFilter] = useState(route.filter.join('\n'))
   const [filter, setFilter] = useState(initialFilter)
   const [takeOwnership, setTakeOwnership] = useState(false)
+  const recheck = useRecheck(route, ['source', 'target'], (signal) => loadRoute(name, signal))
   const common = { title: `${change} ${name}`, action: change, onClose }
   switch (change) {
     case 'Pause':
@@ -122,7 +124,11 @@ function ChangeDialog({ route, change, onClose }: ChangeProps) {
       )
     }
     case 'Delete': {
-      const remove = () => call('Routes', 'deleteRoute', { name }).then(() => go(hrefOf(['routes'])))
+      const remove = async (): Promise<void> => {
+        await recheck()
+        await call('Routes', 'deleteRoute', { name })
+        go(hrefOf(['routes']))
+      }
       return (
         <Dialog {...common} onAction={remove} isDangerous confirmName={name}>
           <p>The route and its position are deleted. The copied records remain in {route.target}.</p>

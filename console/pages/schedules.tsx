@@ -4,6 +4,7 @@ import type { Schedule as StoredSchedule } from '../../protocol/gen/tidemark/v1/
 import { call, type Json } from '../api/call.ts'
 import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
+import { useRecheck } from '../api/use-recheck.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { matches } from '../parts/filter.tsx'
 import { numberOf, timeInSeconds } from '../parts/format.ts'
@@ -143,11 +144,15 @@ interface ChangeProps extends Selection {
   readonly onClose: () => void
 }
 
-function ChangeDialog({ schedule: { name }, change, onClose }: ChangeProps) {
+function ChangeDialog({ schedule, change, onClose }: ChangeProps) {
+  const { name } = schedule
   const { action, label, text } = CHANGES[change]
   // One idempotency key per dialog, so that submitting twice applies the change once.
   const [changeId] = useState(() => Math.floor(Math.random() * Number.MAX_SAFE_INTEGER))
-  const run = () => call('Schedules', 'changeSchedule', { name, action, changeId })
+  const recheck = useRecheck(schedule, ['topic', 'cron'], async (signal) =>
+    (await call('Schedules', 'listSchedules', {}, { signal })).schedules.find((one) => one.name === name),
+  )
+  const run = () => recheck().then(() => call('Schedules', 'changeSchedule', { name, action, changeId }))
   const isDelete = change === 'delete'
   return (
     <Dialog

@@ -1,8 +1,9 @@
 /** The open transactions of a topic: a notice about blocked consumers, and the list from which an operator can abort one. */
 import { useState } from 'preact/hooks'
 import { call } from '../api/call.ts'
-import type { OpenTransaction } from '../api/transactions.ts'
+import { type OpenTransaction, openTransactions } from '../api/transactions.ts'
 import type { Loaded } from '../api/use-loaded.ts'
+import { useRecheck } from '../api/use-recheck.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { count, numberOf, plural, span } from '../parts/format.ts'
 import { Loading, Problem, State } from '../parts/notices.tsx'
@@ -105,8 +106,15 @@ interface AbortProps {
 }
 
 function AbortDialog({ transaction, onClose, onDone }: AbortProps) {
-  const { producerId, epoch } = transaction.open
+  const { topic, partition, producerId, epoch } = transaction.open
+  // The transactions of an older Kafka producer share one epoch.
+  const recheck = useRecheck(transaction.open, ['firstOffset'], async (signal) =>
+    (await openTransactions(topic, signal))
+      .map(({ open }) => open)
+      .find((one) => one.producerId === producerId && one.partition === partition),
+  )
   const abort = async (): Promise<void> => {
+    await recheck()
     const { aborted } = await call('TransactionAdmin', 'abortTransaction', { producerId, epoch })
     onDone()
     if (!aborted) throw new Error('Nothing was aborted, because the transaction has already ended.')

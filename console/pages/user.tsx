@@ -1,13 +1,15 @@
 /** The page of one user: password, tokens and ACLs. */
 import { useState } from 'preact/hooks'
 import type { TokenDescription } from '../../protocol/gen/tidemark/v1/access.ts'
-import { call, CallError, checked, type Json } from '../api/call.ts'
+import { call, checked, type Json } from '../api/call.ts'
 import { setPassword } from '../api/passwords.ts'
 import { usePermissions } from '../api/session.ts'
+import { useRecheck } from '../api/use-recheck.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
+import { confirming, type Previewed, presentEffects } from '../parts/effects.tsx'
 import { Choice, PasswordField, TextField } from '../parts/field.tsx'
-import { numberOf, plural, time } from '../parts/format.ts'
+import { numberOf, time } from '../parts/format.ts'
 import { Figure, Head, Loading, Problem } from '../parts/notices.tsx'
 import { PreviewDialog } from '../parts/preview-dialog.tsx'
 import { go, hrefOf } from '../parts/route.ts'
@@ -138,8 +140,10 @@ function TokenDialog({ user: { user }, onClose, onCreated }: ChangeProps & { rea
   )
 }
 
-function RevokeDialog({ user: { user }, token: { name }, onClose }: ChangeProps & { readonly token: Token }) {
-  const revoke = () => call('Access', 'removeToken', { user, name })
+function RevokeDialog({ user: { user }, token, onClose }: ChangeProps & { readonly token: Token }) {
+  const { name } = token
+  const recheck = useRecheck(token, ['createdMs'], async () => (await loadUser(user)).tokens.find((one) => one.name === name))
+  const revoke = () => recheck().then(() => call('Access', 'removeToken', { user, name }))
   return (
     <Dialog title={`Revoke ${name}`} action="Revoke" onAction={revoke} onClose={onClose} isDangerous confirmName={name}>
       <p>Clients that use this token are rejected within a second.</p>
@@ -148,34 +152,16 @@ function RevokeDialog({ user: { user }, token: { name }, onClose }: ChangeProps 
 }
 
 function RemoveDialog({ user: { user }, onClose }: ChangeProps) {
-  const remove = async (shown: User): Promise<void> => {
-    if (possessionsOf(await loadUser(user)) !== possessionsOf(shown))
-      throw new CallError('INVALID_UPDATE_VERSION', `The tokens or ACLs of ${user} have changed. Check them and confirm again.`)
-    checked((await call('Access', 'removeUsers', { users: [user] })).users[0])
-    go(hrefOf(['access']))
-  }
-  const present = (shown: User) => ({
-    effect: (
-      <p>
-        {possessionsOf(shown)} will be deleted with the user. Clients authenticated as {user} are rejected from then on.
-      </p>
-    ),
-  })
   return (
-    <PreviewDialog
+    <PreviewDialog<Previewed>
       title={`Delete ${user}`}
       action="Delete"
-      preview={(signal) => loadUser(user, signal)}
+      preview={(signal) => call('Previews', 'deleteUser', { user }, { signal })}
       keys={[user]}
-      present={present}
-      onAction={remove}
+      present={(previewed) => presentEffects(previewed, user)}
+      onAction={(previewed) => call('Previews', 'deleteUser', { user, ...confirming(previewed) }).then(() => go(hrefOf(['access'])))}
       onClose={onClose}
       isDangerous
-      confirmName={user}
     />
   )
-}
-
-function possessionsOf({ tokens, ruleCount }: User): string {
-  return `${plural(tokens.length, 'token')} and ${plural(numberOf(ruleCount), 'ACL')}`
 }

@@ -3,6 +3,8 @@ import { useState } from 'preact/hooks'
 import type { PushSubscription } from '../../protocol/gen/tidemark/v1/push.ts'
 import { base64Of } from '../api/base64.ts'
 import { call, type Json } from '../api/call.ts'
+import { useRecheck } from '../api/use-recheck.ts'
+import { loadWebhooks } from '../api/webhooks.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { go, hrefOf } from '../parts/route.ts'
 import { EditWebhook } from './webhook-dialog.tsx'
@@ -52,7 +54,9 @@ function ChangeDialog({ change, subscription, onSecret, onClose }: ChangeProps) 
     await call('Push', 'updateSubscription', { name, newSecret })
     onSecret(newSecret)
   }
+  const recheck = useRecheck(subscription, ['topic', 'url'], async (signal) => (await loadWebhooks(signal, name))[0]?.subscription)
   const remove = async (): Promise<void> => {
+    await recheck()
     await call('Push', 'deleteSubscription', { name })
     go(hrefOf(['webhooks']))
   }

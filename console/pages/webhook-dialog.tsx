@@ -3,6 +3,7 @@ import { useState } from 'preact/hooks'
 import type { PushSubscription } from '../../protocol/gen/tidemark/v1/push.ts'
 import { CallError, call, type Json } from '../api/call.ts'
 import { queueKey } from '../api/queues.ts'
+import { checkUpgraded } from '../api/session.ts'
 import { type Backlog, loadOtherBacklogs } from '../api/webhooks.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { Choice, conditionsOf, FilterField, PasswordField, TextField } from '../parts/field.tsx'
@@ -19,6 +20,7 @@ export function NewWebhook({ onClose, onSecret }: { readonly onClose: () => void
   const [choice, setChoice] = useState('EXISTING_QUEUE_RESET')
   const key = queueKey({ topic, group: name })
   const create = async (left: Backlog | undefined): Promise<void> => {
+    await checkUpgraded('create a webhook')
     const subscription = { name, topic, url, filter: conditionsOf(filter) }
     const { secret } = await call('Push', 'createSubscription', { subscription, existingQueue: left ? choice : 'EXISTING_QUEUE_REFUSE' })
     if (secret === '') throw new CallError('SUBSCRIPTION_ALREADY_EXISTS', `webhook ${name} already exists`, 'failed')
@@ -67,14 +69,16 @@ export function EditWebhook({ current, onClose }: { readonly current: Json<PushS
   const [values, setValues] = useState<ReadonlyMap<string, string | undefined>>(new Map())
   const isNewOrigin = url !== initial.url && URL.parse(url)?.origin !== URL.parse(current.url)?.origin
   const headers = isNewOrigin ? Object.keys(current.headers) : []
-  const save = () =>
-    call('Push', 'updateSubscription', {
+  const save = async (): Promise<void> => {
+    if (url !== initial.url) await checkUpgraded('change the URL')
+    await call('Push', 'updateSubscription', {
       name: current.name,
       ...(url !== initial.url && { url }),
       ...(filter !== initial.filter && { filter: { conditions: conditionsOf(filter) } }),
       headers: Object.fromEntries(headers.map((header) => [header, values.get(header) ?? ''])),
       requireHeaders: true,
     })
+  }
   const isIncomplete = url === '' || headers.some((header) => values.get(header) === undefined)
   return (
     <Dialog title={`Edit ${current.name}`} action="Save" onAction={save} onClose={onClose} isDisabled={isIncomplete}>

@@ -28,7 +28,7 @@ export function Dialog({ title, children, action, onAction, isStoppable, onClose
   const [typed, setTyped] = useState('')
   const [running, setRunning] = useState<AbortController>()
   const [error, setError] = useState<Error>()
-  useEffect(() => dialog.current?.showModal(), [])
+  useEffect(() => show(dialog.current), [])
   useEffect(() => () => running?.abort(), [running])
   const submit = async (event: Event): Promise<void> => {
     event.preventDefault()
@@ -82,4 +82,14 @@ export function Dialog({ title, children, action, onAction, isStoppable, onClose
       </form>
     </dialog>
   )
+}
+
+/** Returns the cleanup. The browser restores the focus when a dialog is closed, but not when it is removed. */
+function show(dialog: HTMLDialogElement | null): () => void {
+  const opener = document.activeElement as HTMLElement
+  dialog?.showModal()
+  return () =>
+    queueMicrotask(() => {
+      if (document.activeElement === document.body) (opener.isConnected ? opener : document.getElementById('main'))?.focus()
+    })
 }

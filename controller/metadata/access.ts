@@ -7,6 +7,7 @@ import type { AccessChange, AccessEntry } from './access-entry.ts'
 import { targetOwnerMarks } from './dead-letter-targets.ts'
 import type { Decision } from './decision.ts'
 import type { MetadataImage } from './image.ts'
+import { checkKnownNames } from './lookup.ts'
 import { markOwners } from './owners.ts'
 import { routeRecord } from './routes.ts'
 import { webhookRecord } from './webhooks.ts'
@@ -48,7 +49,8 @@ export function alterAccess(image: MetadataImage, request: RequestOf<'alterAcces
   const { records, removedUsers, keepsPasswords } = request
   if (keepsPasswords) checkPasswordsKept(image, records)
   const deleted = new Set(removedUsers)
-  const removedUsersEntries = deleted.size === 0 ? [] : [...image.access.values()].filter((entry) => deleted.has(ownerOf(entry) ?? ''))
+  const removedUsersEntries = deleted.size === 0 ? [] : entriesOf(image, deleted)
+  checkKnownNames('the credentials or ACLs of the user', removedUsersEntries.map(accessKey), request.knownEntries)
   const changes = [...removedUsersEntries.map((entry) => ({ entry, removed: true })), ...records]
   const grownBy = records.filter(({ entry, removed }) => !removed && entry !== undefined && !image.access.has(accessKey(entry))).length
   if (grownBy > 0 && image.access.size + grownBy > ACCESS_ENTRIES_MAX)
@@ -58,6 +60,10 @@ export function alterAccess(image: MetadataImage, request: RequestOf<'alterAcces
     image.topics.values().some(({ deadLetters }) => deadLetters !== undefined)
   const marks = hasOwners ? ownerMarks(image, deletedUsers(image, changes, deleted)) : []
   return { records: [...changes.map((value): MetadataRecord => ({ record: { $case: 'access', value } })), ...marks], response: {} }
+}
+
+export function entriesOf({ access }: MetadataImage, users: ReadonlySet<string>): AccessEntry[] {
+  return [...access.values()].filter((entry) => users.has(ownerOf(entry) ?? ''))
 }
 
 /** Throws `UNACCEPTABLE_CREDENTIAL` if the records set a password of a user who has another one. A repeated request passes. */

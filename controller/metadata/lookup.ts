@@ -37,6 +37,21 @@ export function checkUnchanged(subject: string, changedVersion: number, asOfVers
   throw new TidemarkError('INVALID_UPDATE_VERSION', `${subject} was changed ${versions}`)
 }
 
+/** Throws `INVALID_UPDATE_VERSION` if `subject` has one of `names` that the request does not know. Undefined skips the check. */
+export function checkKnownNames(subject: string, names: readonly string[], known: { readonly names: readonly string[] } | undefined): void {
+  if (known !== undefined && !new Set(names).isSubsetOf(new Set(known.names)))
+    throw new TidemarkError('INVALID_UPDATE_VERSION', `${subject} have changed since the request was prepared`)
+}
+
+/** The names of the routes and webhooks that use a topic. */
+export function dependentsOf({ routes, pushes }: MetadataImage, topic: string): string[] {
+  const users = [
+    ...routes.values().filter(({ source, target }) => source === topic || target === topic),
+    ...pushes.values().filter((webhook) => webhook.topic === topic),
+  ]
+  return users.map(({ name }) => name)
+}
+
 /**
  * Returns a topic that a client may change. Throws `UNKNOWN_TOPIC` if it does not exist, `INVALID_REQUEST` if it is internal, or
  * `INVALID_UPDATE_VERSION` if it changed after `asOfVersion`.

@@ -24,7 +24,16 @@ import { deadLetterRecords, TargetChanges } from './dead-letter-targets.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import { inheritedDefaultReplicas, supportedDefaultReplicas } from './default-replicas.ts'
 import type { MetadataImage, NodeMetadata, TopicMetadata } from './image.ts'
-import { checkUnchanged, existingTopic, hasRoom, isAvailable, replicaCount, undrainedBrokers } from './lookup.ts'
+import {
+  checkKnownNames,
+  dependentsOf,
+  checkUnchanged,
+  existingTopic,
+  hasRoom,
+  isAvailable,
+  replicaCount,
+  undrainedBrokers,
+} from './lookup.ts'
 import { checkTarget } from './reassign.ts'
 import { removedVersion } from './removed-topics.ts'
 import { checkSqsQueue } from './sqs-queues.ts'
@@ -93,6 +102,7 @@ export function deleteTopics(image: MetadataImage, request: DeleteTopicsRequest)
   const sealedEpochs = new Map(uploads.map(({ topicId, leaderEpochs }) => [topicId, leaderEpochs]))
   const topics = decideByName(request.names, (name) => {
     const { topicId, partitions } = existingTopic(image, name, request.asOfVersion)
+    checkKnownNames(`the routes or webhooks of topic ${name}`, dependentsOf(image, name), request.knownDependents)
     const epochs = sealedEpochs.get(topicId)
     // A seal lasts until its leader epoch ends, so an unchanged epoch proves that nothing was written after the upload.
     const restorable = epochs && { topicId, untilMs, complete: partitions.every(({ leaderEpoch }, at) => leaderEpoch === epochs[at]) }

@@ -71,7 +71,7 @@ export const CLIENT_SERVICES = {
     load: async (): Promise<typeof MirrorsService> => (await import('./tidemark/v1/mirrors.ts')).MirrorsService,
   },
   Previews: {
-    calls: ['deleteTopic', 'alterTopic', 'purgeQueue'],
+    calls: ['deleteTopic', 'alterTopic', 'purgeQueue', 'deleteUser', 'deleteAmqpResource'],
     streams: [],
     load: async (): Promise<typeof PreviewsService> => (await import('./tidemark/v1/previews.ts')).PreviewsService,
   },

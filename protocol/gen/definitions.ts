@@ -128,6 +128,8 @@ export const DEFINITIONS = {
   'Previews/DeleteTopic': PreviewsService.deleteTopic,
   'Previews/AlterTopic': PreviewsService.alterTopic,
   'Previews/PurgeQueue': PreviewsService.purgeQueue,
+  'Previews/DeleteUser': PreviewsService.deleteUser,
+  'Previews/DeleteAmqpResource': PreviewsService.deleteAmqpResource,
   'Push/CreateSubscription': PushService.createSubscription,
   'Push/ValidateSubscription': PushService.validateSubscription,
   'Push/UpdateSubscription': PushService.updateSubscription,

@@ -1,5 +1,6 @@
 /** The server's previews of destructive changes, and their confirmation after the state has changed. */
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
+import { Controller } from '../../controller/controller.ts'
 import { AUDIT_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { contentOf } from './archive/archive-support.ts'
 import { type Deployment, shareCluster, TOPOLOGIES } from './topologies.ts'
@@ -97,6 +98,39 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await (await cluster.fetch('/tidemark.v1.Previews/DeleteTopic', request)).text()).toContain('not the version of a preview')
   })
 
+  it('purges completely only the jobs and delayed records that it has shown', async () => {
+    const { cluster, previews } = await filled('whole', 3)
+    const [queue, { admin }] = [{ topic: 'whole', group: 'g' }, cluster.tm]
+    const delay = () => cluster.tm.producer().send('whole', { value: 'later', delay: '1h' })
+    await failFirst(cluster, 'whole', 'g')
+    await delay()
+    const change = await previews.purgeQueue(queue, { complete: true })
+    expect(change.effects.at(-1)).toContain('Cancels 1 delayed record')
+    await Promise.all([write(cluster, 'whole', 5), delay(), delay()])
+    expect(await change.confirm()).toBe(3)
+    expect(await admin.queues.describe(queue)).toMatchObject([{ ready: 5, delayed: 0 }])
+    expect(await admin.delayed.count('whole')).toMatchObject({ waiting: 2 })
+  })
+
+  it('keeps a topic or a user that gains a dependent while the confirmation is on its way to the controller', async () => {
+    const { cluster, previews } = await filled('raced', 1)
+    const { admin } = cluster.admin
+    await cluster.createTopic('raced-copy', { partitions: 1 })
+    await admin.users.createToken('raced', 'first')
+    const races = [
+      ['deleteTopics', await previews.deleteTopic('raced'), () => admin.routes.create('late', { from: 'raced', to: 'raced-copy' })],
+      ['alterAccess', await previews.deleteUser('raced'), () => admin.users.createToken('raced', 'late')],
+    ] as const
+    for (const [method, change, interfere] of races) {
+      const decide = Controller.prototype[method] as (...request: unknown[]) => Promise<never>
+      const spy = vi.spyOn(Controller.prototype, method).mockImplementationOnce(async function (this: Controller, ...request: unknown[]) {
+        await interfere()
+        return decide.apply(this, request)
+      })
+      await expect(change.confirm().finally(() => spy.mockRestore())).rejects.toMatchObject(CONFLICT)
+    }
+  })
+
   if (!topology.isSecured) return
 
   it('names only the readers that the caller may describe', async () => {
@@ -116,11 +150,15 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await (await previews.purgeQueue({ topic: 'audited', group: 'auditors' })).confirm()
     await (await previews.alterConfigs('audited', { set: { 'retention.ms': '9d' } })).confirm()
     await (await previews.deleteTopic('audited')).confirm()
+    await cluster.tm.admin.amqp.declare({ kind: 'exchange', name: 'audited' })
+    await (await previews.deleteAmqp({ kind: 'exchange', name: 'audited' })).confirm()
+    await cluster.tm.admin.rules.add([{ user: 'auditors', operation: 'read', topic: 'other' }])
+    await (await previews.deleteUser('auditors')).confirm()
     const actions = async () =>
       (await contentOf(cluster.admin, AUDIT_TOPIC))
         .map(({ value }) => JSON.parse(String(value)))
         .filter(({ name, action }) => /^audit(ed|ors)$/.test(name) && action !== 'create')
         .map(({ principal, action }) => `${principal} ${action}`)
-    await expect.poll(actions).toEqual(['User:app purge', 'User:app alter-configs', 'User:app delete'])
+    await expect.poll(actions).toEqual(['User:app purge', 'User:app alter-configs', ...Array(3).fill('User:app delete')])
   })
 })

@@ -214,7 +214,7 @@ function passwordRecord({ user, mechanism, iterations, salt, saltedPassword }: m
 }
 
 /** The password in `auth.admin_password_file` takes precedence over a stored one, so it would keep working after the change. */
-function configuredAdminError({ config: { auth } }: UsersDeps, user: string, change: string): TidemarkError | undefined {
+export function configuredAdminError({ config: { auth } }: UsersDeps, user: string, change: string): TidemarkError | undefined {
   if (auth.adminPasswordFile === '' || user !== auth.admins[0]) return undefined
   return unacceptable(
     `cannot ${change} ${user}: its password comes from ${auth.adminPasswordFile} (auth.admin_password_file). Change that file or remove the setting on every node, and restart them`,
@@ -244,7 +244,7 @@ function checkName(kind: string, name: string): void {
   if (problem !== undefined) throw unacceptable(`the name of the ${kind} ${problem}`)
 }
 
-function unknownUser(user: string): TidemarkError {
+export function unknownUser(user: string): TidemarkError {
   return new TidemarkError('UNKNOWN_USER', `user ${JSON.stringify(user.slice(0, NAME_LENGTH_MAX))} does not exist`)
 }
 

@@ -38,6 +38,8 @@ export async function promoteMirror(
     await beginChange(context, broker)
     const mirror = existingMirror(broker, name)
     if (isWhole ? mirror.promoted : !requestedTopics(broker, request).some(isMirrored)) return
+    // The controller refuses a topic that is added after this check, and the retry then ends here.
+    refuseIf(name, unexpectedTopics(context, broker, request))
     if (!force) refuseIf(name, [mirror.paused ? 'it is paused' : ownerProblem(broker.guard, mirror)])
     const { topics, ends } = await (force
       ? stop(broker, mirror, request)
@@ -56,6 +58,13 @@ export async function promoteMirror(
   await collectReports(broker, name)
   const isVisible = visibleTo(context.access)
   return { partitions: requestedTopics(broker, request).flatMap((topic) => (isVisible(topic.name) ? topic.mirror.ends : [])) }
+}
+
+function unexpectedTopics({ access }: RequestContext, broker: MirrorDeps, request: PromoteMirrorRequest): string[] {
+  const [expected, isVisible] = [new Set(request.expectedTopics), visibleTo(access)]
+  return requestedTopics(broker, request)
+    .filter((topic) => expected.size > 0 && isMirrored(topic) && isVisible(topic.name) && !expected.has(topic.name))
+    .map(({ name }) => `topic ${name} was added meanwhile`)
 }
 
 function requestedTopics({ view }: MirrorDeps, { name, topics }: PromoteMirrorRequest): MirrorTopic[] {

@@ -35,5 +35,5 @@ export async function alterTopic(
   const hasArchive = broker.config.archive.url !== ''
   const warnings = [...Object.keys(set), ...reset].some(affectsRetention) ? retentionWarnings(own, cluster, hasArchive) : []
   const remarks = warnings.map((warning) => ({ text: `${warning}.` }))
-  return { preview: previewOf([...effects, ...remarks], { topicId: topic.topicId, metadataVersion, endOffsets: [] }) }
+  return { preview: previewOf([...effects, ...remarks], { topicId: topic.topicId, metadataVersion }) }
 }

@@ -1,5 +1,6 @@
 /** Previews and confirms the deletion of a topic. */
 import type { MetadataImage, TopicMetadata } from '../../../controller/metadata/image.ts'
+import { dependentsOf } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { DeleteTopicRequest, DeleteTopicResponse } from '../messages.ts'
 import type { Access } from '../../access/access.ts'
@@ -22,10 +23,12 @@ export async function deleteTopic(
   broker.checkServing()
   context.access.check('delete', 'topic', name)
   const { topic, metadataVersion } = await currentTopic(broker, name)
+  // Read before the effects, which therefore include them. The controller refuses the deletion if there are others.
+  const knownDependents = { names: dependentsOf(broker.view.image, name) }
   const effects = await effectsOf(context, broker, topic)
-  if (confirm === undefined) return { preview: previewOf(effects, { topicId: topic.topicId, metadataVersion, endOffsets: [] }) }
+  if (confirm === undefined) return { preview: previewOf(effects, { topicId: topic.topicId, metadataVersion }) }
   const { metadataVersion: asOfVersion } = confirmedVersion(confirm, topic, effects)
-  const [result] = (await deleteTopics(context, broker, { names: [name], asOfVersion })).topics
+  const [result] = (await deleteTopics(context, broker, { names: [name], asOfVersion, knownDependents })).topics
   if (result?.error !== undefined) throw result.error
   return { preview: undefined, warning: result?.warning }
 }

@@ -15,7 +15,7 @@ export interface PurgeRequest extends QueueName {
   readonly partitions: readonly number[]
   readonly includesLeased?: boolean
   /** Keeps the jobs from these offsets on, by partition. */
-  readonly endOffsets?: readonly number[]
+  readonly endOffsets?: readonly number[] | undefined
 }
 
 export interface PurgeResult {

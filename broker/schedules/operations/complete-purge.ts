@@ -18,23 +18,30 @@ export interface CompletePurge {
   readonly delayedKept: number
 }
 
+/** What a preview has shown. Newer jobs and delayed records are kept. */
+interface PurgeBounds {
+  readonly endOffsets?: readonly number[]
+  /** The bounds of a dry run of `cancelAll`. Empty to keep all delayed records. */
+  readonly delayedBounds?: string
+}
+
 /** Creates the queue if it does not exist. Rejects unless every partition was purged; the request can then be repeated. */
 export async function purgeCompletely(
   context: RequestContext,
   broker: CompletePurgeDeps,
-  { topic, group }: QueueName,
+  { topic, group, endOffsets, delayedBounds: bounds }: QueueName & PurgeBounds,
 ): Promise<CompletePurge> {
   const { router } = broker
   const { topicId } = await findQueue(context, broker, { topic, group }, permissionsOf({ topic, group }))
   const { waiting = 0, due = 0 } = (await countDelayedRecords(context, broker, { topic })).topics[0] ?? {}
-  const cancelsDelayed = waiting + due > 0 && !(await hasOtherReaders(broker, { topic, group }, topicId))
+  const cancelsDelayed = waiting + due > 0 && bounds !== '' && !(await hasOtherReaders(broker, { topic, group }, topicId))
   if (cancelsDelayed) context.access.check('delete', 'topic', topic)
   const total = { partitions: [] as PurgeResult[], delayedCancelled: 0, delayedKept: cancelsDelayed ? 0 : waiting + due }
   const attempt = async (): Promise<void> => {
     // Cancel first, so that a record that becomes due in between is purged as a job.
-    const { cancelled, delivering } = cancelsDelayed ? await cancelAll(context, broker, topic) : { cancelled: 0, delivering: 0 }
+    const { cancelled, delivering } = cancelsDelayed ? await cancelAll(context, broker, { topic, bounds }) : { cancelled: 0, delivering: 0 }
     total.delayedCancelled += cancelled
-    const results = await purgeQueues(context, broker, { topic, group, partitions: [], includesLeased: true })
+    const results = await purgeQueues(context, broker, { topic, group, partitions: [], includesLeased: true, endOffsets })
     total.partitions = results.map((result, at) => ({ ...result, purged: result.purged + (total.partitions[at]?.purged ?? 0) }))
     for (const { error } of results) if (error !== undefined) throw error
     if (delivering > 0)
@@ -47,7 +54,7 @@ export async function purgeCompletely(
 }
 
 /** Whether another queue, a webhook, a route or a consumer group reads the topic. */
-async function hasOtherReaders(broker: CompletePurgeDeps, { topic, group }: QueueName, topicId: string): Promise<boolean> {
+export async function hasOtherReaders(broker: CompletePurgeDeps, { topic, group }: QueueName, topicId: string): Promise<boolean> {
   const queues = await listQueues(broker, { topicId }, broker.router.failoverMs)
   const { pushes, routes, topics } = broker.view.image
   const groups = [...queues.map((queue) => queue.group), ...(topics.get(topic)?.config.backlogGroups.split(',') ?? [])]
@@ -58,17 +65,19 @@ async function hasOtherReaders(broker: CompletePurgeDeps, { topic, group }: Queu
   return broker.router.retry(THIS_NODE, broker.router.failoverMs, () => hasConsumerGroups(broker, topic))
 }
 
-async function cancelAll(
+export async function cancelAll(
   context: RequestContext,
   broker: DelayedAdminDeps,
-  topic: string,
-): Promise<Record<'cancelled' | 'delivering', number>> {
-  const total = { cancelled: 0, delivering: 0 }
+  { topic, bounds, dryRun = false }: { readonly topic: string; readonly bounds?: string | undefined; readonly dryRun?: boolean },
+): Promise<{ cancelled: number; delivering: number; bounds: string | undefined }> {
+  const total = { cancelled: 0, delivering: 0, bounds }
   let cursor = ''
   do {
-    const step = await cancelDelayedRecords(context, broker, { topic, cursor, all: true, ids: [], filter: undefined, dryRun: false })
+    const request = { topic, cursor, all: true, ids: [], filter: undefined, dryRun, bounds: total.bounds }
+    const step = await cancelDelayedRecords(context, broker, request)
     total.cancelled += step.cancelled
     total.delivering += step.delivering
+    if (dryRun) total.bounds = step.bounds
     cursor = step.nextCursor
   } while (cursor !== '')
   return total

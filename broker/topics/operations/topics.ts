@@ -190,12 +190,12 @@ function withoutHiddenCollision(result: CreateTopicResult, access: Access, image
 
 export async function deleteTopics(context: RequestContext, broker: DeletionDeps, request: DeleteTopicsRequest): Promise<TopicResults> {
   broker.checkServing()
-  const { asOfVersion } = request
+  const { asOfVersion, knownDependents } = request
   const { url, keptMs } = broker.config.archive
   const remove = (names: readonly string[]): Promise<TopicResults> => {
     if (context.isForwarded) return broker.controller.send('deleteTopics', { ...request, names }, context)
-    if (url !== '' && keptMs > 0) return broker.deleteArchivedTopics(context, { names, asOfVersion })
-    return broker.controller.send('deleteTopics', { names, asOfVersion }, context)
+    if (url !== '' && keptMs > 0) return broker.deleteArchivedTopics(context, { names, asOfVersion, knownDependents })
+    return broker.controller.send('deleteTopics', { names, asOfVersion, knownDependents }, context)
   }
   const topics = await onlyAllowed(
     request.names,

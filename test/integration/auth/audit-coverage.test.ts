@@ -51,7 +51,7 @@ const CLUSTER_CALLS = ['Cluster/Reassign', 'Cluster/ElectLeaders', 'ElectLeaders
 const RESTORE_CALLS = ['Archive/CreateRestorePoint', 'Archive/RestoreTopic', 'Archive/RestoreCluster']
 
 /** These calls need the version of a preview. `test/integration/previews.test.ts` checks their audit records. */
-const PREVIEWED_CALLS = ['Previews/DeleteTopic', 'Previews/AlterTopic', 'Previews/PurgeQueue']
+const PREVIEWED_CALLS = ['DeleteTopic', 'AlterTopic', 'PurgeQueue', 'DeleteUser', 'DeleteAmqpResource'].map((name) => `Previews/${name}`)
 
 /** These calls need a second cluster. `test/integration/mirrors/security.test.ts` checks their audit records. */
 const MIRROR_CALLS = ['Create', 'Update', 'Pause', 'Resume', 'Promote', 'Delete'].map((verb) => `Mirrors/${verb}Mirror`)

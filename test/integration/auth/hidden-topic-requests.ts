@@ -107,6 +107,7 @@ function grpcFields(name: string, { topic, topicId, group, url }: Target): objec
     CreateRoute: { source: topic, target: 'orders' },
     DeclareAmqp: { resource: { kind: 'queue', name: topic } },
     DeleteAmqp: { resource: { kind: 'exchange', name: topic } },
+    DeleteAmqpResource: { resource: { kind: 'exchange', name: topic } },
     ChangeSchedule: { action: 1 },
     AlterQuorum: { action: 2, nodeId: 99 },
     CreateToken: { user: 'sweep' },

@@ -9,11 +9,6 @@ const deployment = shareConsole(SECURED_CLUSTER)
 
 const valuesIn = (page: Page, list: string) => page.getByRole('region', { name: list }).locator('td.wide code').allTextContents()
 
-async function confirm(page: Page, action: string): Promise<void> {
-  await page.getByRole('button', { name: `${action} …` }).click()
-  await page.getByRole('dialog').getByRole('button', { name: action }).click()
-}
-
 it('shows why and when a job is retried, and does not cancel it once it has completed', async (context) => {
   const queue = await newQueue(deployment(), 'orders')
   const worker = startFailingWorker(queue, ['<img src=x>'], { retry: { backoff: '1h' } })
@@ -45,14 +40,18 @@ it('lists a cancelled job that is due later as cancelled, and explains one whose
   await expect.poll(async () => (await valuesIn(page, 'Cancelled jobs')).sort()).toEqual(['unwanted', 'written'])
   await page.getByRole('link', { name: 'Delayed', exact: true }).click()
   await expect.poll(() => valuesIn(page, 'Delayed jobs')).toEqual(['kept'])
+  await page
+    .locator('.figure')
+    .filter({ hasText: /^Delayed1$/ })
+    .waitFor()
   await page.getByRole('row', { name: /kept/ }).getByRole('link').click()
   await page.getByRole('button', { name: 'Run now …' }).waitFor()
   await deployment().tm.admin.delayed.cancel('reminders', { all: true })
-  await page.getByText('not scheduled', { exact: true }).waitFor()
+  await page.locator('.job').getByText('cancelled', { exact: true }).waitFor()
   await page.getByText('its delayed record was cancelled').waitFor()
 })
 
-it('gives advice that works after the root of a flow was redriven', async (context) => {
+it('retries the dependents of a flow after its root was redriven', async (context) => {
   const { tm } = deployment()
   const [pay, ship] = [await newQueue(deployment(), 'pay'), await newQueue(deployment(), 'ship')]
   const [payer, shipper] = [startFailingWorker(pay, ['root']), startWorker(ship)]
@@ -65,14 +64,11 @@ it('gives advice that works after the root of a flow was redriven', async (conte
   await page.getByText('Retry that job to resume this one.').waitFor()
   payer.failing.clear()
   await tm.admin.queues.deadLetters.redrive({ topic: 'pay', group: 'g' })
+  await expect.poll(() => pay.status(root)).toMatchObject({ state: 'completed' })
   await page.reload()
-  await page.getByText('Retry the failed dependencies below').waitFor()
-  await page.getByRole('link', { name: child }).click()
-  await page.getByRole('link', { name: root }).nth(1).waitFor()
-  await confirm(page, 'Retry')
-  await page.getByLabel('Result').waitFor()
-  await page.goBack()
-  await confirm(page, 'Retry')
+  await page.getByRole('button', { name: 'Retry with dependencies' }).click()
+  await page.getByText('2 failed jobs will run again').waitFor()
+  await page.getByRole('dialog').getByRole('button', { name: 'Retry' }).click()
   await page.getByLabel('Result').getByText('GRANDCHILD').waitFor()
   await Promise.all([payer.stop(), shipper.stop()])
 })

@@ -41,6 +41,21 @@ describe('on three nodes', () => {
     await page.getByText(`5 of 5 ${done}.`).waitFor()
   })
 
+  it('drops only the selected letters that were previewed, and not one that has failed again', async (context) => {
+    const [cluster, queue] = [deployment(), { topic: 'picked', group: 'g' }]
+    await cluster.createTopic('picked', { partitions: 1 })
+    await fail(cluster, 'picked', 3)
+    const page = await open(context, cluster, '#/queues/picked/g?tab=dead')
+    for (const offset of [0, 1]) await page.getByLabel(`Select job 0:${offset}`, { exact: true }).check()
+    await page.getByRole('group', { name: 'Selected letters' }).getByRole('button', { name: 'Drop' }).click()
+    await page.getByText('2 records will be dropped').waitFor()
+    await cluster.tm.admin.queues.deadLetters.redrive(queue, { key: 'k0' })
+    await fail(cluster, 'picked', 1)
+    await confirm(page, 'Drop', 'picked')
+    await page.getByText('1 of 2 dropped.').waitFor()
+    expect((await lettersOf(cluster.tm, queue)).map(({ origin }) => origin.offset).sort()).toEqual([2n, 3n, 4n])
+  })
+
   it('searches, selects and drops letters with many reasons, and then reports no problem', async (context) => {
     const [cluster, queue] = [deployment(), { topic: 'many', group: 'g' }]
     await cluster.createTopic('many', { partitions: 1 })

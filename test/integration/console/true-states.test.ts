@@ -67,7 +67,7 @@ describe.each([SECURED_CLUSTER])('$name', () => {
     const typed = { at: { '!': 'timestamp', value: 7 }, price: { '!': 'decimal', value: { places: 2, digits: 150 } }, sizes: [1, 2] }
     await channel.bindQueue('audited', 'events', 'paid', { ...typed, tag: Buffer.from([255]) })
     const text = 'at=timestamp(7), price=decimal(1.5), sizes=[1, 2], tag=bytes(0xff)'
-    const page = await open(context, cluster, '#/exchanges?tab=binding', { expected: /400/ })
+    const page = await open(context, cluster, '#/exchanges?tab=binding', { expected: /409/ })
     const dialog = page.getByRole('dialog')
     await page.getByRole('cell', { name: text, exact: true }).waitFor()
     await page.getByRole('button', { name: 'Delete binding' }).click()
@@ -87,7 +87,7 @@ describe.each([SECURED_CLUSTER])('$name', () => {
     await send(channel, 'audited', ['a'])
     await dialog.getByLabel('to confirm').fill('audited')
     await dialog.getByRole('button', { name: 'Delete' }).click()
-    await dialog.getByRole('alert').getByText('empty').waitFor()
+    await dialog.getByRole('alert').getByText('the preview is outdated').waitFor()
     expect(await readyIn(channel, 'audited')).toBe(1)
   })
 })

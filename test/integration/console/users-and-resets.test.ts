@@ -28,7 +28,7 @@ describe('three secured nodes', () => {
   it('marks an unknown user, and counts the current ACLs before deleting a user', async (context) => {
     const cluster = deployment()
     const { rules, users } = cluster.admin.admin
-    const page = await open(context, cluster, '#/access/clerk')
+    const page = await open(context, cluster, '#/access/clerk', { expected: /status of 409/ })
     const dialog = page.getByRole('dialog')
     await page.getByText('Unknown user').waitFor()
     expect(await page.getByRole('button', { name: /New password|Delete/ }).count()).toBe(0)
@@ -40,8 +40,19 @@ describe('three secured nodes', () => {
     await rules.add([{ user: 'clerk', operation: 'write', topic: 'sales' }])
     await dialog.getByRole('textbox').fill('clerk')
     await dialog.getByRole('button', { name: 'Delete' }).click()
-    await dialog.getByText('0 tokens and 2 ACLs will be deleted').waitFor()
+    await dialog.locator('.effects').getByText('0 tokens and 2 ACLs will be deleted').waitFor()
     expect(await users.list()).toContainEqual(expect.objectContaining({ user: 'clerk', ruleCount: 2 }))
+  })
+
+  it('removes the buttons of an open page when their permission is revoked', async (context) => {
+    const cluster = deployment()
+    const { token } = await cluster.createUser('maker', [{ operation: 'all', cluster: true }])
+    const button = (await open(context, cluster, '#/topics', { token, expected: /status of 403/ })).getByRole('button', {
+      name: 'New topic',
+    })
+    await button.waitFor()
+    await cluster.admin.admin.rules.remove([{ user: 'maker' }])
+    await button.waitFor({ state: 'detached' })
   })
 
   it('clears the users and the ACLs when describe is revoked', async (context) => {

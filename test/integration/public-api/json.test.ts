@@ -130,6 +130,7 @@ async function useAdmin({ admin }: Tidemark, collect: Collect): Promise<void> {
   await Promise.all([
     quotas.list(),
     users.list(),
+    admin.previews.deleteUser('ann'),
     rules.list(),
     rules.check('ann', 'read', { topic: 'orders' }),
     schedules.list(),
@@ -204,6 +205,7 @@ it('every result, event and error of the public API works with JSON.stringify', 
   await useMirrors(tm)
   await tm.admin.amqp.declare({ kind: 'queue', name: 'tasks', arguments: { 'x-max-length': 5n } })
   await tm.admin.amqp.list()
+  await tm.admin.previews.deleteAmqp({ kind: 'queue', name: 'tasks' })
   await untilArchived(cluster)
   await Promise.all([tm.admin.archive.list(), tm.admin.archive.verify(), tm.admin.archive.createPoint()])
   await tm.admin.archive.restoreTopic('orders', { as: 'restored' })

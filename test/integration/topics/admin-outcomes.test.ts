@@ -124,7 +124,7 @@ const METHODS: Table<Admin> = {
       run: (admin, name) => admin.groups.deleteOffsets(name, [{ topic: name }]),
     },
   },
-  previews: { deleteTopic: 'reads', alterConfigs: 'reads', purgeQueue: 'reads' },
+  previews: { deleteTopic: 'reads', alterConfigs: 'reads', purgeQueue: 'reads', deleteUser: 'reads', deleteAmqp: 'reads' },
   quotas: {
     list: 'reads',
     set: { rpc: 'alterQuotas', run: (admin, user) => admin.quotas.set({ user }, { produce: '1MB' }) },

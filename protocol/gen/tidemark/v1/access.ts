@@ -118,7 +118,10 @@ export interface TokenDescription {
 export interface AlterPasswordsRequest {
   set: SaltedPassword[];
   removed: PasswordRemoval[];
-  /** Only creates passwords: a user who already has another one is left unchanged, with UNACCEPTABLE_CREDENTIAL. */
+  /**
+   * Only creates passwords: a user who already has another one is left unchanged, with UNACCEPTABLE_CREDENTIAL.
+   * A node below feature level 9 ignores it, so first check the level of every node with DescribeCluster.
+   */
   ifAbsent: boolean;
 }
 

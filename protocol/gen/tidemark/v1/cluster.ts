@@ -300,7 +300,16 @@ export interface DeleteTopicsRequest {
    */
   asOfVersion: number;
   /** Set by a node that forwards the request to the controller, and ignored otherwise. */
-  finalUploads?: FinalUploads | undefined;
+  finalUploads?:
+    | FinalUploads
+    | undefined;
+  /** Optional precondition. A topic that another route or webhook uses fails with INVALID_UPDATE_VERSION. Ignored below feature level 9. */
+  knownDependents?: KnownNames | undefined;
+}
+
+/** The names on which a change is based. */
+export interface KnownNames {
+  names: string[];
 }
 
 /** The uploads to the archive that have preceded a deletion. */
@@ -2129,7 +2138,7 @@ export const CreateTopicResult: MessageFns<CreateTopicResult> = {
 };
 
 function createBaseDeleteTopicsRequest(): DeleteTopicsRequest {
-  return { names: [], asOfVersion: 0, finalUploads: undefined };
+  return { names: [], asOfVersion: 0, finalUploads: undefined, knownDependents: undefined };
 }
 
 export const DeleteTopicsRequest: MessageFns<DeleteTopicsRequest> = {
@@ -2142,6 +2151,9 @@ export const DeleteTopicsRequest: MessageFns<DeleteTopicsRequest> = {
     }
     if (message.finalUploads !== undefined) {
       FinalUploads.encode(message.finalUploads, writer.uint32(26).fork()).join();
+    }
+    if (message.knownDependents !== undefined) {
+      KnownNames.encode(message.knownDependents, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -2181,6 +2193,60 @@ export const DeleteTopicsRequest: MessageFns<DeleteTopicsRequest> = {
             }
 
             message.finalUploads = FinalUploads.decode(reader, reader.uint32());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.knownDependents = KnownNames.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseKnownNames(): KnownNames {
+  return { names: [] };
+}
+
+export const KnownNames: MessageFns<KnownNames> = {
+  encode(message: KnownNames, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.names) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): KnownNames {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseKnownNames();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.names.push(reader.string());
             continue;
           }
         }

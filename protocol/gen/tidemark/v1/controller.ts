@@ -4,7 +4,7 @@
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
-import { FinalUploads } from "./cluster.ts";
+import { FinalUploads, KnownNames } from "./cluster.ts";
 import { ErrorDetail } from "./errors.ts";
 import {
   AccessRecord,
@@ -346,7 +346,11 @@ export interface AlterAccessRequest {
   /** Users to delete, with all their credentials, tokens, ACLs and quotas. */
   removedUsers: string[];
   /** Fails with UNACCEPTABLE_CREDENTIAL if a user whose password is set already has another one. */
-  keepsPasswords?: boolean | undefined;
+  keepsPasswords?:
+    | boolean
+    | undefined;
+  /** Fails with INVALID_UPDATE_VERSION if a removed user has an entry with another key. */
+  knownEntries?: KnownNames | undefined;
 }
 
 /** The result of AlterAccess. */
@@ -2764,7 +2768,7 @@ export const AllocateProducerIdsResponse: MessageFns<AllocateProducerIdsResponse
 };
 
 function createBaseAlterAccessRequest(): AlterAccessRequest {
-  return { records: [], removedUsers: [], keepsPasswords: undefined };
+  return { records: [], removedUsers: [], keepsPasswords: undefined, knownEntries: undefined };
 }
 
 export const AlterAccessRequest: MessageFns<AlterAccessRequest> = {
@@ -2777,6 +2781,9 @@ export const AlterAccessRequest: MessageFns<AlterAccessRequest> = {
     }
     if (message.keepsPasswords !== undefined) {
       writer.uint32(24).bool(message.keepsPasswords);
+    }
+    if (message.knownEntries !== undefined) {
+      KnownNames.encode(message.knownEntries, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -2816,6 +2823,14 @@ export const AlterAccessRequest: MessageFns<AlterAccessRequest> = {
             }
 
             message.keepsPasswords = reader.bool();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.knownEntries = KnownNames.decode(reader, reader.uint32());
             continue;
           }
         }

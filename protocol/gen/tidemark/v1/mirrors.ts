@@ -146,6 +146,8 @@ export interface PromoteMirrorRequest {
   topics: string[];
   /** Does not contact the source, so records can be lost. */
   force: boolean;
+  /** If not empty, the promotion is refused if it includes a topic that is not in this list. Ignored below feature level 9. */
+  expectedTopics: string[];
 }
 
 /** Where the copies end. */
@@ -1164,7 +1166,7 @@ export const ResumeMirrorRequest: MessageFns<ResumeMirrorRequest> = {
 };
 
 function createBasePromoteMirrorRequest(): PromoteMirrorRequest {
-  return { name: "", topics: [], force: false };
+  return { name: "", topics: [], force: false, expectedTopics: [] };
 }
 
 export const PromoteMirrorRequest: MessageFns<PromoteMirrorRequest> = {
@@ -1177,6 +1179,9 @@ export const PromoteMirrorRequest: MessageFns<PromoteMirrorRequest> = {
     }
     if (message.force !== false) {
       writer.uint32(24).bool(message.force);
+    }
+    for (const v of message.expectedTopics) {
+      writer.uint32(34).string(v!);
     }
     return writer;
   },
@@ -1216,6 +1221,14 @@ export const PromoteMirrorRequest: MessageFns<PromoteMirrorRequest> = {
             }
 
             message.force = reader.bool();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.expectedTopics.push(reader.string());
             continue;
           }
         }

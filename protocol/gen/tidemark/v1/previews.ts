@@ -4,6 +4,7 @@
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
+import { AmqpResource } from "./amqp.ts";
 
 export const protobufPackage = "tidemark.v1";
 
@@ -65,7 +66,11 @@ export interface PurgeQueueRequest {
   /** Also free the deduplication values of purged jobs, so that the jobs can be added again. */
   freeDedupe: boolean;
   /** The version of the preview. */
-  confirm?: string | undefined;
+  confirm?:
+    | string
+    | undefined;
+  /** Also discard the leased jobs, and cancel the topic's delayed records unless it has other readers. */
+  complete: boolean;
 }
 
 /** The preview, or the result of the purge. */
@@ -76,6 +81,34 @@ export interface PurgeQueueResponse {
     | undefined;
   /** The number of discarded jobs. */
   purged: number;
+}
+
+/** The user to delete. */
+export interface DeleteUserRequest {
+  user: string;
+  /** The version of the preview. */
+  confirm?: string | undefined;
+}
+
+/** The preview of the deletion of a user. */
+export interface DeleteUserResponse {
+  /** Absent after a confirmed request. */
+  preview: ChangePreview | undefined;
+}
+
+/** The exchange or queue to delete. */
+export interface DeleteAmqpResourceRequest {
+  resource:
+    | AmqpResource
+    | undefined;
+  /** The version of the preview. */
+  confirm?: string | undefined;
+}
+
+/** The preview of the deletion of an exchange or a queue. */
+export interface DeleteAmqpResourceResponse {
+  /** Absent after a confirmed request. */
+  preview: ChangePreview | undefined;
 }
 
 function createBaseChangePreview(): ChangePreview {
@@ -446,7 +479,7 @@ export const AlterTopicResponse: MessageFns<AlterTopicResponse> = {
 };
 
 function createBasePurgeQueueRequest(): PurgeQueueRequest {
-  return { topic: "", group: "", freeDedupe: false, confirm: undefined };
+  return { topic: "", group: "", freeDedupe: false, confirm: undefined, complete: false };
 }
 
 export const PurgeQueueRequest: MessageFns<PurgeQueueRequest> = {
@@ -462,6 +495,9 @@ export const PurgeQueueRequest: MessageFns<PurgeQueueRequest> = {
     }
     if (message.confirm !== undefined) {
       writer.uint32(34).string(message.confirm);
+    }
+    if (message.complete !== false) {
+      writer.uint32(40).bool(message.complete);
     }
     return writer;
   },
@@ -509,6 +545,14 @@ export const PurgeQueueRequest: MessageFns<PurgeQueueRequest> = {
             }
 
             message.confirm = reader.string();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.complete = reader.bool();
             continue;
           }
         }
@@ -581,6 +625,212 @@ export const PurgeQueueResponse: MessageFns<PurgeQueueResponse> = {
   },
 };
 
+function createBaseDeleteUserRequest(): DeleteUserRequest {
+  return { user: "", confirm: undefined };
+}
+
+export const DeleteUserRequest: MessageFns<DeleteUserRequest> = {
+  encode(message: DeleteUserRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.user !== "") {
+      writer.uint32(10).string(message.user);
+    }
+    if (message.confirm !== undefined) {
+      writer.uint32(18).string(message.confirm);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DeleteUserRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDeleteUserRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.user = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.confirm = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseDeleteUserResponse(): DeleteUserResponse {
+  return { preview: undefined };
+}
+
+export const DeleteUserResponse: MessageFns<DeleteUserResponse> = {
+  encode(message: DeleteUserResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.preview !== undefined) {
+      ChangePreview.encode(message.preview, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DeleteUserResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDeleteUserResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.preview = ChangePreview.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseDeleteAmqpResourceRequest(): DeleteAmqpResourceRequest {
+  return { resource: undefined, confirm: undefined };
+}
+
+export const DeleteAmqpResourceRequest: MessageFns<DeleteAmqpResourceRequest> = {
+  encode(message: DeleteAmqpResourceRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.resource !== undefined) {
+      AmqpResource.encode(message.resource, writer.uint32(10).fork()).join();
+    }
+    if (message.confirm !== undefined) {
+      writer.uint32(18).string(message.confirm);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DeleteAmqpResourceRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDeleteAmqpResourceRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.resource = AmqpResource.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.confirm = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseDeleteAmqpResourceResponse(): DeleteAmqpResourceResponse {
+  return { preview: undefined };
+}
+
+export const DeleteAmqpResourceResponse: MessageFns<DeleteAmqpResourceResponse> = {
+  encode(message: DeleteAmqpResourceResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.preview !== undefined) {
+      ChangePreview.encode(message.preview, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DeleteAmqpResourceResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDeleteAmqpResourceResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.preview = ChangePreview.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 /**
  * Destructive changes in two steps. A request without `confirm` changes nothing, and returns a preview. The same request with the preview's
  * version in `confirm` makes the change, or fails with INVALID_UPDATE_VERSION if the preview is outdated. Any node can serve these calls.
@@ -617,6 +867,28 @@ export const PreviewsService = {
     responseSerialize: (value: PurgeQueueResponse): Buffer => Buffer.from(PurgeQueueResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): PurgeQueueResponse => PurgeQueueResponse.decode(value),
   },
+  /** Previews or confirms the deletion of a user. A new token or ACL is a conflict. */
+  deleteUser: {
+    path: "/tidemark.v1.Previews/DeleteUser" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: DeleteUserRequest): Buffer => Buffer.from(DeleteUserRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): DeleteUserRequest => DeleteUserRequest.decode(value),
+    responseSerialize: (value: DeleteUserResponse): Buffer => Buffer.from(DeleteUserResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): DeleteUserResponse => DeleteUserResponse.decode(value),
+  },
+  /** Previews or confirms the deletion of an exchange or an AMQP queue. A new binding, a first message and a first consumer are conflicts. */
+  deleteAmqpResource: {
+    path: "/tidemark.v1.Previews/DeleteAmqpResource" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: DeleteAmqpResourceRequest): Buffer =>
+      Buffer.from(DeleteAmqpResourceRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): DeleteAmqpResourceRequest => DeleteAmqpResourceRequest.decode(value),
+    responseSerialize: (value: DeleteAmqpResourceResponse): Buffer =>
+      Buffer.from(DeleteAmqpResourceResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): DeleteAmqpResourceResponse => DeleteAmqpResourceResponse.decode(value),
+  },
 } as const;
 
 export interface PreviewsServer extends UntypedServiceImplementation {
@@ -626,6 +898,10 @@ export interface PreviewsServer extends UntypedServiceImplementation {
   alterTopic: handleUnaryCall<AlterTopicRequest, AlterTopicResponse>;
   /** Previews or confirms the purge of a queue. Jobs that are added after the preview are kept. */
   purgeQueue: handleUnaryCall<PurgeQueueRequest, PurgeQueueResponse>;
+  /** Previews or confirms the deletion of a user. A new token or ACL is a conflict. */
+  deleteUser: handleUnaryCall<DeleteUserRequest, DeleteUserResponse>;
+  /** Previews or confirms the deletion of an exchange or an AMQP queue. A new binding, a first message and a first consumer are conflicts. */
+  deleteAmqpResource: handleUnaryCall<DeleteAmqpResourceRequest, DeleteAmqpResourceResponse>;
 }
 
 function longToNumber(int64: { toString(): string }): number {

@@ -68,7 +68,10 @@ export interface CreateSubscriptionRequest {
   secret: string;
   /** Also deliver the existing records. If the group already has a queue on the topic, only its unfinished records are delivered. */
   fromStart: boolean;
-  /** Applies if the group already has a queue on the topic, as after a webhook was deleted. Default: CONTINUE. Version 0.4.0 ignores it. */
+  /**
+   * Applies if the group already has a queue on the topic, as after a webhook was deleted. Default: CONTINUE. Version 0.4.0 ignores it.
+   * A node below feature level 9 ignores it, so first check the level of every node with DescribeCluster.
+   */
   existingQueue?: ExistingQueue | undefined;
 }
 
@@ -128,7 +131,10 @@ export interface UpdateSubscriptionRequest {
   takeOwnership?:
     | boolean
     | undefined;
-  /** Fails if a different origin would discard a header that `headers` neither replaces nor removes. Version 0.4.0 ignores it. */
+  /**
+   * Fails if a different origin would discard a header that `headers` neither replaces nor removes. Version 0.4.0 ignores it.
+   * A node below feature level 9 ignores it, so first check the level of every node with DescribeCluster.
+   */
   requireHeaders?: boolean | undefined;
 }
 
