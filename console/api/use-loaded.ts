@@ -18,8 +18,8 @@ export interface Loaded<T> {
 const NODE_TIME_SHARE = 0.005
 const SLOWDOWN_MAX = 3
 
-/** The loads that poll, with the time of their displayed result from `performance.now()`. */
-const polling = new Set<{ readonly everyMs: number; readonly reload: () => void; loadedMs?: number | undefined }>()
+/** The loads that poll, with the time of their displayed result from `performance.now()`, and the delay until the poll after it. */
+const polling = new Set<{ delayMs: number; readonly reload: () => void; loadedMs?: number | undefined }>()
 
 /** Reloads everything that the page polls for. */
 export function refreshPage(): void {
@@ -30,7 +30,7 @@ export function refreshPage(): void {
 /** The age of the oldest displayed result that has missed two of its polls, or 0 if there is none. */
 export function staleMs(): number {
   const nowMs = performance.now()
-  return Math.max(0, ...Array.from(polling, ({ everyMs, loadedMs = nowMs }) => (nowMs - loadedMs > 2 * everyMs ? nowMs - loadedMs : 0)))
+  return Math.max(0, ...Array.from(polling, ({ delayMs, loadedMs = nowMs }) => (nowMs - loadedMs > 2 * delayMs ? nowMs - loadedMs : 0)))
 }
 
 /**
@@ -42,7 +42,7 @@ export function useLoaded<T>(load: (signal: AbortSignal) => Promise<T>, keys: re
   const [turn, setTurn] = useState(0)
   const reload = useCallback(() => setTurn((last) => last + 1), [])
   const name = JSON.stringify(keys)
-  const shown = useMemo(() => ({ everyMs, reload, loadedMs: undefined as number | undefined }), [name, everyMs])
+  const shown = useMemo(() => ({ delayMs: everyMs, reload, loadedMs: undefined as number | undefined }), [name, everyMs])
   useEffect(() => {
     if (everyMs > 0) polling.add(shown)
     return () => {
@@ -65,6 +65,7 @@ export function useLoaded<T>(load: (signal: AbortSignal) => Promise<T>, keys: re
         shown.loadedMs = error === undefined ? performance.now() : undefined
       }
       const delayMs = error === undefined ? interval.next(performance.now() - startedMs, needsRetry) : interval.next(0, !isPermanent(error))
+      if (error === undefined) shown.delayMs = Math.max(everyMs, delayMs ?? 0)
       if (delayMs !== undefined) timer = setTimeout(again, delayMs)
     }
     const again = (): void => {

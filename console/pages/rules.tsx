@@ -23,7 +23,7 @@ const COLUMNS: readonly Column<Rule>[] = [
   },
   { title: 'Operation', value: ({ operation }) => operation },
   { title: 'Resource type', value: ({ resourceType }) => resourceType },
-  { title: 'Resource name', value: nameOf },
+  { title: 'Resource name', isWide: true, value: nameOf },
 ]
 
 /** The user name without the `User:` prefix. `*` matches all users. */

@@ -70,7 +70,7 @@ export function Table<Row>({ label, columns, rows, keyOf, empty, sortedBy = '' }
           {shown.map((row, at) => (
             <tr key={keyOf(row)} aria-rowindex={first + at + 2}>
               {columns.map((column) => (
-                <td key={column.title} class={classOf(column)}>
+                <td key={column.title} class={classOf(column)} title={tooltipOf(column.value(row))}>
                   {column.cell === undefined ? (column.value(row) ?? '–') : column.cell(row)}
                 </td>
               ))}
@@ -112,6 +112,11 @@ function Gap({ rows, columns }: { readonly rows: number; readonly columns: numbe
       <td colSpan={columns} style={{ height: `${rows * ROW_PX}px` }} />
     </tr>
   )
+}
+
+/** A long text may be cut off. */
+function tooltipOf(value: string | number | undefined): string | undefined {
+  return typeof value === 'string' && value.length > 16 ? value : undefined
 }
 
 function classOf<Row>({ isNumber, isWide, isProse }: Column<Row>): string | undefined {
