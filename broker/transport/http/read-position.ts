@@ -3,8 +3,9 @@
  * `0:12,1:7@ID` means offset 12 of partition 0 and offset 7 of partition 1 of the topic with that id. A cursor is used as the `from`
  * parameter in a page's `next` URL, and as the id of a server-sent event.
  *
- * A cursor without an id, such as a handwritten one, also selects the partitions that it lists.
+ * A cursor without an id, which is handwritten or from an earlier version, also selects the partitions that it lists.
  */
+import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { parseTime } from '../../../protocol/text/times.ts'
@@ -54,7 +55,9 @@ export async function resolveStart(context: RequestContext, broker: Broker, name
     cursor === undefined
       ? await positionsAt(context, broker, name, partitions, { from, isUncommitted })
       : new Map(partitions.map((partition) => [partition, cursor.positions.get(partition) ?? 0]))
-  const formatCursor = (next: Positions): string => `${[...next].map((position) => position.join(':')).join(',')}@${topic.topicId}`
+  // The next request may reach any node.
+  const suffix = allNodesSupport(broker.view.image, 'cursor-topic-ids') ? `@${topic.topicId}` : ''
+  const formatCursor = (next: Positions): string => [...next].map((position) => position.join(':')).join(',') + suffix
   return { topic, positions, followsGrowth, isUncommitted, formatCursor }
 }
 
