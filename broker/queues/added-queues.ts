@@ -9,7 +9,6 @@ import type { RequestContext } from '../access/request-context.ts'
 import type { LogPositionsDeps } from '../records/log-positions.ts'
 import { logRangeOf } from '../records/read-batches.ts'
 import { callCoordinator } from './coordinator/coordinator-client.ts'
-import type { RemoteQueues } from './coordinator/remote-queues.ts'
 import type { SharedCallDeps } from './coordinator/shared-calls.ts'
 import type { QueuePlace } from './status/job-queries.ts'
 
@@ -45,14 +44,11 @@ export class AddedQueues {
   }
 
   async #create({ source: { name: topic }, queueId: { group, topicId } }: QueuePlace): Promise<void> {
-    const { view, queues } = this.#broker
+    const { view } = this.#broker
     const partition = Math.max(0, view.image.topics.get(topic)?.partitions.findIndex(({ leader }) => leader >= 0) ?? 0)
     const queueId = { group, topicId, partition }
     const { logStartOffset } = await logRangeOf(this.#broker, { topic, topicId, partition })
-    const report = { logStartOffset, atRiskOffset: 0, validMs: 0, provisionalTopic: topic }
-    await callCoordinator<void, RemoteQueues>(this.#broker, queueId, {
-      local: () => queues.coordinator.reportRetention(queueId, report),
-      remote: (node) => node.reportRetention(queueId, report),
-    })
+    const report = { ...queueId, logStartOffset, atRiskOffset: 0, validMs: 0, provisionalTopic: topic }
+    await callCoordinator(this.#broker, queueId, 'QueueCoordinator/ReportRetention', report)
   }
 }

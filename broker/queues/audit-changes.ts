@@ -1,12 +1,15 @@
 /** Audit records for changes to queues and dead letters. */
 import type { TidemarkError } from '../../protocol/errors.ts'
+import type { RedriveDeadLettersRequest } from '../../protocol/gen/tidemark/v1/dead_letters.ts'
+import type { RerunJobRequest } from '../../protocol/gen/tidemark/v1/jobs.ts'
+import type { ResetQueueRequest } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { UpdateMoveTasksRequest, UpdateMoveTasksResponse } from '../../protocol/gen/tidemark/v1/redrive.ts'
 import { sqsGroupOf } from '../../protocol/jobs/queue-rules.ts'
 import { afterFailure, type Change, type ChangeDescriber } from '../access/audit/audited.ts'
-import type { Page, PageRequest } from './dead-letters/page.ts'
+import type { Sent } from '../records/method.ts'
 import type { PurgeResult } from './operations/purge-queues.ts'
-import { type Rerun, type RerunRequest } from './operations/rerun-job.ts'
-import type { PartitionOutcome, QueueName, ResetQueueRequest, SetFilterRequest, TopicPositions } from './operations/reset-queues.ts'
+import { type Rerun } from './operations/rerun-job.ts'
+import type { PartitionOutcome, QueueName, TopicPositions } from './operations/reset-queues.ts'
 import { type CancelJobRequest, type OneJobRequest } from './status/job-queries.ts'
 import type { JobStatus } from './status/job-status.ts'
 
@@ -37,15 +40,17 @@ export const COMPLETE_PURGE: ChangeDescriber<
  * Audits a redrive or drop of dead letters, with one audit record for each page that changed any. The filter is not recorded, because it
  * can contain a record key.
  */
-export const DEAD_LETTER_CHANGE: ChangeDescriber<PageRequest, Page> = {
-  requested: ({ action, group, topic, isDryRun, allGroups }) => {
-    const details = `of ${topic}${allGroups === true ? ', for all groups' : ''}`
-    return isDryRun ? undefined : { action: `${action}-dead-letters`, type: 'group', name: group, details }
-  },
-  applied: (requested, { count }) => (count === 0 ? undefined : { ...requested, details: `${count} letters ${requested.details}` }),
+export function deadLetterChange(action: 'redrive' | 'drop'): ChangeDescriber<RedriveDeadLettersRequest, { readonly count: number }> {
+  return {
+    requested: ({ group, topic, dryRun, allGroups }) => {
+      const details = `of ${topic}${allGroups === true ? ', for all groups' : ''}`
+      return dryRun ? undefined : { action: `${action}-dead-letters`, type: 'group', name: group, details }
+    },
+    applied: (requested, { count }) => (count === 0 ? undefined : { ...requested, details: `${count} letters ${requested.details}` }),
+  }
 }
 
-export const MOVE_TASK_CHANGE: ChangeDescriber<UpdateMoveTasksRequest, UpdateMoveTasksResponse> = {
+export const MOVE_TASK_CHANGE: ChangeDescriber<UpdateMoveTasksRequest, Sent<UpdateMoveTasksResponse>> = {
   requested({ topic, start, cancelId }) {
     const group = { type: 'group', name: sqsGroupOf(topic) } as const
     if (start === undefined) return cancelId === '' ? undefined : { ...group, action: 'cancel-move-task', details: `of ${topic}` }
@@ -54,19 +59,17 @@ export const MOVE_TASK_CHANGE: ChangeDescriber<UpdateMoveTasksRequest, UpdateMov
   applied: (requested, { tasks }) => (requested.action === 'start-move-task' || tasks[0]?.status === 'CANCELLING' ? requested : undefined),
 }
 
+/** The conditions of a filter are not recorded, because they can contain a record key. */
 export const QUEUE_RESET: ChangeDescriber<ResetQueueRequest, unknown> = {
-  requested({ group, topic, partitions, target, isDryRun }) {
+  requested({ group, topic, partitions, target, dryRun }) {
+    if (dryRun || target === undefined) return undefined
+    const change = { action: 'reset-queue', type: 'group', name: group } as const
+    if (target.$case === 'filter')
+      return { ...change, details: `of ${topic}: ${target.value.conditions.length === 0 ? 'no filter' : 'new filter'}, position unchanged` }
     const where = partitions.length === 0 ? '' : `, partitions ${partitions.join(', ')}`
-    const details = `of ${topic}${where} to ${Object.values(target).join(' ')}`
-    return isDryRun ? undefined : { action: 'reset-queue', type: 'group', name: group, details }
-  },
-}
-
-/** The conditions are not recorded, because they can contain a record key. */
-export const QUEUE_FILTER_CHANGE: ChangeDescriber<SetFilterRequest, void> = {
-  requested: ({ group, topic, filter }) => {
-    const details = `of ${topic}: ${filter.length === 0 ? 'no filter' : 'new filter'}, position unchanged`
-    return { action: 'reset-queue', type: 'group', name: group, details }
+    const position =
+      typeof target.value === 'boolean' ? target.$case : `${target.$case === 'offset' ? 'offset' : 'timestamp'} ${target.value}`
+    return { ...change, details: `of ${topic}${where} to ${position}` }
   },
 }
 
@@ -92,12 +95,12 @@ export const JOB_CANCELLATION: ChangeDescriber<CancelJobRequest, JobStatus> = {
   applied: (requested, { state }) => (state === 'cancelled' ? requested : undefined),
 }
 
-export const JOB_RETRY: ChangeDescriber<RerunRequest, Rerun> = {
+export const JOB_RETRY: ChangeDescriber<RerunJobRequest, Rerun> = {
   requested: jobChange('retry-job'),
   applied: (requested, { applied }) => (applied ? requested : undefined),
 }
 
-export const JOB_RUN_NOW: ChangeDescriber<RerunRequest, Rerun> = { ...JOB_RETRY, requested: jobChange('run-job-now') }
+export const JOB_RUN_NOW: ChangeDescriber<RerunJobRequest, Rerun> = { ...JOB_RETRY, requested: jobChange('run-job-now') }
 
 export const QUEUE_DELETION: ChangeDescriber<QueueName, void> = {
   requested: ({ group, topic }) => ({ action: 'delete-queue', type: 'group', name: group, details: `of ${topic}` }),

@@ -9,13 +9,12 @@ import type { QueueCoordinator } from './coordinator/coordinator.ts'
 import { SHARED_PARTITION } from './limits/shared-state.ts'
 import { queueKey } from './state/queue-records.ts'
 import type { QueueId } from './state/queue-state.ts'
-import type { ListedFilter, QueueFilter, QueueListing, QueueSummary } from './coordinator/queue-summary.ts'
-import type { RemoteQueues } from './coordinator/remote-queues.ts'
+import type { QueueFilter, QueueListing, QueueSummary } from './coordinator/queue-summary.ts'
 import { rateLimitedWarning } from './warnings.ts'
 
 export interface ListQueuesDeps extends Pick<NodeServices, 'catchUp'> {
   readonly queues: { readonly coordinator: QueueCoordinator }
-  readonly router: Router<RemoteQueues>
+  readonly router: Router
   readonly view: NodeServices['view']
 }
 
@@ -43,7 +42,7 @@ export function queueIdsOf(group: string, { topicId, partitions }: TopicMetadata
 
 async function listOnce(
   { router, view, queues: { coordinator } }: ListQueuesDeps,
-  { knownQueues, ...filter }: ListOptions,
+  { knownQueues, group = '', topicId = '', topicIds = [] }: ListOptions,
 ): Promise<QueueSummary[]> {
   const topic = coordinator.topic.name
   const shards = coordinator.topic.metadata?.partitions.map((_, partition) => ({ topic, partition })) ?? []
@@ -51,19 +50,14 @@ async function listOnce(
   const leaders = [...router.byLeader(shards)].filter(([, led]) => led.some(({ partition }) => wanted?.has(partition) ?? true))
   const lists = leaders.map(async ([nodeId, led]) => {
     if (nodeId < 0) throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', 'cannot list queues: some have no coordinator at the moment')
-    const { queues, filters, loadedShards } = await router.toNode<QueueListing>(THIS_NODE, nodeId, {
-      kind: 'read',
-      partitions: led,
-      timeoutMs: TIMEOUT_MS,
-      local: () => coordinator.listCurrent(filter),
-      remote: (node) => node.listQueues(filter),
-    })
+    const options = { partitions: led, timeoutMs: TIMEOUT_MS }
+    const listing = await router.callNode(THIS_NODE, nodeId, 'QueueCoordinator/List', { group, topicId, topicIds }, options)
     // Check that the node listed exactly the shards that it leads. Right after a failover, two nodes may list the same shard.
-    if (loadedShards !== undefined && loadedShards.toSorted((a, b) => a - b).join() !== led.map(({ partition }) => partition).join())
+    if (listing.loaded?.partitions.toSorted((a, b) => a - b).join() !== led.map(({ partition }) => partition).join())
       throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', `node ${nodeId} is still loading the queues that it coordinates`, {
         retryAfterMs: 50,
       })
-    return { queues, filters }
+    return listing as QueueListing
   })
   // Wait for all nodes even if one has failed. Otherwise each retry would add a request to a slow one.
   await allOf(lists)
@@ -71,7 +65,7 @@ async function listOnce(
   const queues = listings.flatMap((listing) => listing.queues)
   const filters = new Map(listings.flatMap((listing) => listing.filters).map((one) => [`${one.topicId} ${one.group}`, one]))
   if (filters.size === 0) return queues
-  const warned = new Set<ListedFilter>()
+  const warned = new Set<object>()
   return queues.map((queue) => {
     const shared = filters.get(`${queue.topicId} ${queue.group}`)
     if (shared?.pausedUntilMs === undefined || warned.has(shared)) return { ...queue, filter: shared?.conditions }

@@ -44,7 +44,7 @@ const FAMILIES: readonly Family<QueueDescription>[] = [
     help: 'Age of the oldest unfinished job, by record timestamp; 0 if there is none',
     read: ({ oldestAgeMs }) => oldestAgeMs / 1000,
   },
-  { name: 'tidemark_queue_paused', help: 'Whether an operator has paused the group: 1 or 0', read: ({ isPaused }) => Number(isPaused) },
+  { name: 'tidemark_queue_paused', help: 'Whether an operator has paused the group: 1 or 0', read: ({ paused }) => Number(paused) },
   total('completed', 'completed', 'Jobs that were acknowledged'),
   total('failed_attempts', 'failed', 'Attempts that failed: retries, rejections and expired leases'),
   total('cancelled', 'cancelled', 'Jobs that were cancelled'),
@@ -57,7 +57,7 @@ const FAMILIES: readonly Family<QueueDescription>[] = [
   {
     name: 'tidemark_queue_last_expired_timestamp_seconds',
     help: 'Unix time at which an unfinished job was last removed from the log by retention or deletion; 0 if none was',
-    read: ({ totals }) => totals.lastExpiredMs / 1000,
+    read: ({ lastExpiredMs }) => lastExpiredMs / 1000,
   },
   total('compacted', 'compacted', 'Unfinished jobs that compaction removed from the log'),
   total('purged', 'purged', 'Jobs that a purge discarded'),
@@ -119,7 +119,7 @@ export function healthWarnings(access: Access, { queues, view }: QueueMonitoring
 }
 
 function total(name: string, field: keyof QueueTotals, help: string): Family<QueueDescription> {
-  return { name: `tidemark_queue_${name}_total`, help, type: 'counter', read: ({ totals }) => totals[field] }
+  return { name: `tidemark_queue_${name}_total`, help, type: 'counter', read: (queue) => queue[field] }
 }
 
 function condition(name: string, code: string, help: string): Family<QueueDescription> {

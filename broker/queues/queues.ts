@@ -3,10 +3,20 @@
  * it also has one `PartitionQueue` per group with active workers.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type {
+  ClaimIdsResponse,
+  PeekQueueStateResponse,
+  RefreshQueueRequest,
+  RefreshQueueResponse,
+} from '../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { TopicPartition } from '../../protocol/naming/ids.ts'
 import { QUEUE_STATE_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
+import type { Sent } from '../records/method.ts'
+import { callCoordinator } from './coordinator/coordinator-client.ts'
+import { optionsQueueOf } from './coordinator/option-services.ts'
+import { decodeDecided, encodeRound } from './coordinator/round-codec.ts'
 import { consumerCountOf } from './exchange-workers.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
 import { Deadlines } from '../limits/deadlines.ts'
@@ -18,15 +28,14 @@ import type { Router } from '../records/router.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { Transactions } from '../transactions/transactions.ts'
 import { AddedQueues } from './added-queues.ts'
-import { type PeekResult, QueueCoordinator } from './coordinator/coordinator.ts'
+import { QueueCoordinator } from './coordinator/coordinator.ts'
 import { DeadLetterWriter } from './dead-letters/writer.ts'
 import type { ScannedRange } from './state/intake.ts'
 import { CancellationSweeper } from './status/cancellation-sweeper.ts'
-import type { ClaimResult } from './deduplication/claim-table.ts'
 import { Deduplicator } from './deduplication/deduplicator.ts'
 import { DependencyWaits } from './dependencies/dependency-waits.ts'
 import { Dependents } from './dependencies/dependents.ts'
-import { JobResolver, type ResolverDeps } from './status/job-resolver.ts'
+import { JobResolver } from './status/job-resolver.ts'
 import type { ClaimCall } from './leader/leader-options.ts'
 import { ResultHolds } from './dependencies/result-holds.ts'
 import { TokenSearch, type TokenSearchDeps } from './status/token-search.ts'
@@ -38,27 +47,23 @@ import type { SharedId } from './limits/shared-state.ts'
 import { queueKey } from './state/queue-records.ts'
 import type { QueueId, QueueState } from './state/queue-state.ts'
 import type { QueueSummary } from './coordinator/queue-summary.ts'
-import type { RemoteQueues } from './coordinator/remote-queues.ts'
 import { placeById } from './status/job-queries.ts'
 import { JobRequests } from './status/job-requests.ts'
 import { ResultsTopic } from './results/results-topic.ts'
 import type { RetentionGuardDeps } from './leader/retention-guard.ts'
 import { RetentionGuard } from './leader/retention-guard.ts'
 import { FailedDependents } from './retries/failed-dependents.ts'
-import { JobRetries, type JobRetriesDeps, type RemoteJobRetries } from './retries/job-retries.ts'
+import { JobRetries, type JobRetriesDeps } from './retries/job-retries.ts'
 import type { RoundRequest, RoundResponse } from './state/round.ts'
 import { mixedOrderingMessage, rateLimitedWarning } from './warnings.ts'
 
 export type QueuesDeps = {
-  readonly router: Router<RemoteQueues>
+  readonly router: Router
   readonly failingTasks: FailingTasks
   readonly stateMemory: StateMemory
   readonly transactions: Pick<Transactions, 'inquire'>
-  /** Implemented in `dead-letters/`. */
-  retryLetters: RemoteJobRetries['retryLetters']
   readonly moveTasks: { tick(state: QueueState): Promise<void> }
 } & JobRetriesDeps &
-  ResolverDeps &
   DecodingFilterDeps &
   TokenSearchDeps &
   RetentionGuardDeps
@@ -128,12 +133,7 @@ export class Queues {
     this.search = new TokenSearch(broker)
     const jobs: JobRequests = new JobRequests(broker, this.coordinator, resultsTopic, (queue, causes) => failed.explain(queue, causes))
     this.jobs = new JobResolver(broker, jobs, this.search, ({ queueId }) => wakeLeader(queueId))
-    this.retries = new JobRetries(broker, {
-      jobs,
-      wakeLeader,
-      pinRecords: (request) => this.retentionGuard.pin(request),
-      retryLetters: (request) => broker.retryLetters(request),
-    })
+    this.retries = new JobRetries(broker, { jobs, wakeLeader })
     const retryCountOf = async (queueId: QueueId): Promise<number> => (await this.#peek(queueId)).retryCount ?? 0
     const failed = new FailedDependents(broker, {
       jobs,
@@ -223,11 +223,12 @@ export class Queues {
   }
 
   /** A queue stops reading while its claims fail, so that is reported. */
-  async #claim(queueId: QueueId, partition: Partition, call: ClaimCall): Promise<ClaimResult> {
+  async #claim(queueId: QueueId, partition: Partition, call: ClaimCall): Promise<Sent<ClaimIdsResponse>> {
     const { failingTasks } = this.#broker
     const [{ group }, { topic }, key] = [queueId, partition, queueKey(queueId)]
+    const request = { ...queueId, topic, ...call }
     try {
-      const result = await this.deduplicator.send({ ...queueId, topic, ...call })
+      const result = await callCoordinator(this.#sharedDeps, optionsQueueOf(queueId), 'QueueCoordinator/ClaimIds', request)
       failingTasks.succeeded('deduplication', key)
       return result
     } catch (error) {
@@ -242,14 +243,14 @@ export class Queues {
    * requests. Throws unless this node leads the partition. With `keepsPosition`, the queue only checks for available jobs. With
    * `needsReport`, it also reports on its advance lease.
    */
-  refresh(topic: string, queueId: QueueId, keepsPosition = false, needsReport = false): number {
+  refresh({ topic, keepsPosition, needsReport, ...queueId }: RefreshQueueRequest): RefreshQueueResponse {
     const partition = this.#broker.partitions.find(topic, queueId.partition, queueId.topicId)
     partition.checkLeadership(undefined)
     const queue = this.#queues.get(queueKey(queueId))?.queue
     if (keepsPosition) queue?.wake()
     else queue?.refresh()
     if (needsReport && !this.#isClosed) this.at(queueId.group, partition).reportAdvanceLease()
-    return queue?.workerCallCount ?? 0
+    return { waitingCount: queue?.workerCallCount ?? 0 }
   }
 
   /** Pauses the queues in all their partitions, because a job was rate-limited. */
@@ -260,7 +261,7 @@ export class Queues {
   /** Ends such a pause. Call it on the leader of each partition. */
   async endPause(group: string, { topic, topicId, partition }: Partition): Promise<void> {
     await callShared(this.#sharedDeps, { group, topic, topicId }, { pauseMs: 0 })
-    this.refresh(topic, { group, topicId, partition })
+    this.refresh({ group, topic, topicId, partition })
   }
 
   /** Expires the leases of a worker that has exited, on a partition that this node leads. */
@@ -311,7 +312,7 @@ export class Queues {
       kind: 'idempotent',
       timeoutMs: DECIDE_TIMEOUT_MS,
       local: () => this.coordinator.decide(topic, queueId, request),
-      remote: (node) => node.decideJobs(topic, queueId, request),
+      remote: (node) => node.call('QueueCoordinator/Decide', encodeRound(topic, queueId, request)).then(decodeDecided),
     })
   }
 
@@ -346,15 +347,9 @@ export class Queues {
     return nextOffset !== undefined
   }
 
-  async #peek(queueId: QueueId, max = 0): Promise<PeekResult> {
-    const { router } = this.#broker
-    return router.toLeader(THIS_NODE, await this.coordinatorOf(queueId), {
-      kind: 'read',
-      timeoutMs: DECIDE_TIMEOUT_MS,
-      retryMs: router.failoverMs,
-      local: () => this.coordinator.peek(queueId, max),
-      remote: (node) => node.peekQueue(queueId, max),
-    })
+  #peek(queueId: QueueId, maxJobs = 0): Promise<Sent<PeekQueueStateResponse>> {
+    const options = { timeoutMs: DECIDE_TIMEOUT_MS, retryMs: this.#broker.router.failoverMs }
+    return callCoordinator(this.#sharedDeps, queueId, 'QueueCoordinator/Peek', { ...queueId, maxJobs }, options)
   }
 
   #dropIdle(): void {

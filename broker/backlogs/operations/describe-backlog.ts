@@ -1,32 +1,21 @@
 /** Collects the backlog of each partition of a topic from the leaders. */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { PartitionBacklog } from '../../../protocol/gen/tidemark/v1/backlogs.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { backlogUnknown } from '../../records/backlog-check.ts'
+import type { Sent } from '../../records/method.ts'
 import type { Caller, Router } from '../../records/router.ts'
 import type { Backlogs } from '../backlogs.ts'
-import type { GroupBacklog } from '../partition-backlog.ts'
 
 const TIMEOUT_MS = 5000
 
-export interface BacklogDescription {
-  readonly partition: number
-  readonly limit: number
-  readonly records: number
-  readonly groups: GroupBacklog[]
-}
-
-export interface RemoteBacklogs {
-  /** Describes the partitions that the other node leads. */
-  describeBacklog(topic: string): Promise<BacklogDescription[]>
-}
-
 export interface DescribeBacklogDeps extends Pick<NodeServices, 'catchUp' | 'checkServing' | 'view'> {
-  readonly router: Router<RemoteBacklogs>
+  readonly router: Router
   readonly backlogs: Backlogs
 }
 
 /** Returns one entry per partition, or none if the topic has no limit. Rejects with a retriable error while a backlog is unknown. */
-export async function describeBacklog(caller: Caller, broker: DescribeBacklogDeps, topic: string): Promise<BacklogDescription[]> {
+export async function describeBacklog(caller: Caller, broker: DescribeBacklogDeps, topic: string): Promise<Sent<PartitionBacklog>[]> {
   const { router, view, catchUp } = broker
   broker.checkServing()
   caller.access.check('describe', 'topic', topic)
@@ -34,14 +23,13 @@ export async function describeBacklog(caller: Caller, broker: DescribeBacklogDep
   const metadata = view.image.topics.get(topic)
   if (metadata === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
   if (!Number.isFinite(metadata.config.backlogMaxRecords)) return []
-  const local = (): Promise<BacklogDescription[]> => describeLed(caller, broker, metadata.topicId)
-  if (caller.isForwarded === true) return local()
-  const requests = router
-    .leadersOf(topic)
-    .map((nodeId) =>
-      router.toNode(caller, nodeId, { kind: 'read', timeoutMs: TIMEOUT_MS, local, remote: (node) => node.describeBacklog(topic) }),
-    )
-  const found = new Map((await Promise.all(requests)).flat().map((one) => [one.partition, one]))
+  if (caller.isForwarded === true) return describeLed(caller, broker, metadata.topicId)
+  const responses = await Promise.all(
+    router
+      .leadersOf(topic)
+      .map((nodeId) => router.callNode(caller, nodeId, 'Backlogs/DescribeBacklog', { topic }, { timeoutMs: TIMEOUT_MS })),
+  )
+  const found = new Map(responses.flatMap(({ partitions }) => partitions).map((one) => [one.partition, one]))
   return metadata.partitions.map((_, partition) => {
     const description = found.get(partition)
     if (description === undefined) throw backlogUnknown(`${topic}-${partition}`)
@@ -49,7 +37,7 @@ export async function describeBacklog(caller: Caller, broker: DescribeBacklogDep
   })
 }
 
-async function describeLed({ access }: Caller, broker: DescribeBacklogDeps, topicId: string): Promise<BacklogDescription[]> {
+async function describeLed({ access }: Caller, broker: DescribeBacklogDeps, topicId: string): Promise<Sent<PartitionBacklog>[]> {
   const topic = broker.backlogs.of(topicId)
   await topic?.measure()
   return (topic?.partitions ?? []).map(({ partition: { partition }, limit, records, groups }) => ({

@@ -1,29 +1,30 @@
 /**
- * Calls the coordinator of a queue partition on the node's own behalf. The state that the partitions of a queue share is stored under the
+ * Calls the coordinator of a queue partition, by default as this node. The state that the partitions of a queue share is stored under the
  * pseudo-partitions `SHARED_PARTITION` and `OPTIONS_PARTITION`, and is reached in the same way.
  */
 import type { TopicPartition } from '../../../protocol/naming/ids.ts'
-import { type RetriedCall, type Router, THIS_NODE } from '../../records/router.ts'
+import type { MethodName, RequestOf, ResponseOf, Sent } from '../../records/method.ts'
+import { type Caller, type CallOptions, type Router, THIS_NODE } from '../../records/router.ts'
 import type { QueueId } from '../state/queue-state.ts'
 
 export const TIMEOUT_MS = 5000
 
-export interface CoordinatorClientDeps<Remote> {
-  readonly router: Router<Remote>
+export interface CoordinatorClientDeps {
+  readonly router: Router
   readonly queues: { coordinatorOf(queueId: QueueId): Promise<TopicPartition> }
 }
-
-export type CoordinatorCall<Result, Remote> = Pick<RetriedCall<Result, Remote>, 'local' | 'remote' | 'retryMs'>
 
 export function queueIdOf({ group, topicId }: Omit<QueueId, 'partition'>, partition: number): QueueId {
   return { group, topicId, partition }
 }
 
-/** Runs an idempotent call. Makes one attempt, unless the call has `retryMs`. */
-export async function callCoordinator<Result, Remote>(
-  { router, queues }: CoordinatorClientDeps<Remote>,
+/** Makes one attempt, unless the options have `retryMs`. */
+export async function callCoordinator<Name extends MethodName>(
+  { router, queues }: CoordinatorClientDeps,
   queueId: QueueId,
-  call: CoordinatorCall<Result, Remote>,
-): Promise<Result> {
-  return router.toLeader(THIS_NODE, await queues.coordinatorOf(queueId), { ...call, kind: 'idempotent', timeoutMs: TIMEOUT_MS })
+  name: Name,
+  request: Sent<RequestOf<Name>>,
+  { caller = THIS_NODE, ...options }: CallOptions<Name> & { readonly caller?: Caller } = {},
+): Promise<Sent<ResponseOf<Name>>> {
+  return router.callLeader(caller, await queues.coordinatorOf(queueId), name, request, { timeoutMs: TIMEOUT_MS, ...options })
 }

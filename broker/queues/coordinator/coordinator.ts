@@ -5,12 +5,23 @@
  * The state is stored in the shards of `__queue_state` (`../../coordinator/shards.ts`). Workers send their requests to the partition leader
  * (`../leader/partition-queue.ts`), which calls the coordinator.
  */
-import type { OffsetGaps } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { gapsOf } from '../../../controller/metadata/archives.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import type { MetadataView } from '../../../controller/feed/metadata-view.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
+import type {
+  JobCutoff,
+  KeptJob,
+  ListedQueueFilter,
+  ListQueueStatesRequest,
+  PeekQueueStateRequest,
+  PeekQueueStateResponse,
+  PurgeQueueStateRequest,
+  PurgeQueueStateResponse,
+  ReportRetentionRequest,
+  ResetQueueStateRequest,
+  VerifyPermitsRequest,
+} from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import { type Gaps, mergeGaps } from '../../../protocol/records/offset-gaps.ts'
 import { type LeaseRules, leaseRulesOf } from '../../../protocol/jobs/queue-rules.ts'
 import { isCompacted } from '../../../protocol/settings/topic-config.ts'
@@ -25,6 +36,7 @@ import type { ItemKind, StateMemory } from '../../limits/state-memory.ts'
 import type { ClusterTime } from '../../membership/cluster-time.ts'
 import type { MetadataCatchUp } from '../../membership/metadata-catch-up.ts'
 import type { PartitionRegistry } from '../../partitions/partition-registry.ts'
+import type { Sent } from '../../records/method.ts'
 import type { Marker } from '../../transactions/markers.ts'
 import { openAdvanceLease } from '../state/advance-lease.ts'
 import { DEFAULT_LEASE_RULES } from '../state/attempts.ts'
@@ -32,9 +44,8 @@ import { DeadLetterMover, type DeadLetterMoverParts, type StateChange } from '..
 import { applyTimeouts, decideRound, refusedSettlements, type WorkerResult } from '../state/decide-round.ts'
 import { isDeadLetterHolder } from '../exchange-workers.ts'
 import { Draft } from '../state/draft.ts'
-import { deleteState, expireJobs, expireOldJobs, type PurgedRange, purge, restart } from '../state/finish-jobs.ts'
+import { deleteState, expireJobs, expireOldJobs, purge, restart } from '../state/finish-jobs.ts'
 import type { ScannedRange } from '../state/intake.ts'
-import type { JobCutoff } from '../leader/job-retention.ts'
 import { AdvanceRecall, type RecallParts } from './advance-recall.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
 import { activeTaskOf, isMovingBatch } from '../move-tasks/task-state.ts'
@@ -42,7 +53,7 @@ import { HeldPermits, type PermitParts } from '../limits/concurrency/partition-p
 import { isBlocked } from '../state/option-state.ts'
 import { DEDUPE_FULL_WARNING_MS } from '../option-warnings.ts'
 import { queueStatus } from '../state/queue-status.ts'
-import { type ListedFilter, type QueueFilter, type QueueListing, type QueueSummary, summaryOf } from './queue-summary.ts'
+import { type QueueFilter, type QueueListing, type QueueSummary, summaryOf } from './queue-summary.ts'
 import { QueueTransactions, type QueueTransactionsParts } from './queue-transactions.ts'
 import { JOB } from '../state/queue-memory.ts'
 import { queueKey } from '../state/queue-records.ts'
@@ -65,50 +76,6 @@ const CLOCK_ERROR_MAX_MS = 5000
 export const LEASE_GRACE_MS = 500
 
 export type QueueShard = Shard<LiveQueue, QueueRecord>
-
-/** The result of a retention check on the leader of a partition. */
-export interface RetentionReport {
-  readonly logStartOffset: number
-  /** The gaps in the leader's log, which the metadata may lack. */
-  readonly gaps?: OffsetGaps | undefined
-  /** Retention will soon delete the records below this offset. */
-  readonly atRiskOffset: number
-  /** How long `atRiskOffset` stays valid unless it is reported again. */
-  readonly validMs: number
-  /**
-   * The offset at which to create the queue if no worker has requested jobs from this partition yet. If undefined, a missing queue is not
-   * created.
-   */
-  readonly createAtOffset?: number | undefined
-  /** If set, the report only applies `jobs.retention.ms`, and `createAtOffset` is the only other field that is used. */
-  readonly jobCutoff?: JobCutoff | undefined
-  /** The name of the topic. If set, the report only creates a missing queue, provisionally and at `logStartOffset`. */
-  readonly provisionalTopic?: string | undefined
-}
-
-/** An unfinished job. */
-export interface TrackedJob {
-  readonly offset: number
-  readonly attempts: number
-  readonly state: 'ready' | 'blocked' | 'delayed' | 'leased' | 'dead'
-  readonly worker: string
-  readonly reason: string
-}
-
-/** See `PeekJobsRequest` in `queues.proto`. */
-export interface PeekFilter {
-  readonly fromOffset?: number | undefined
-  readonly state?: string | undefined
-}
-
-export interface PeekResult {
-  readonly jobs: readonly TrackedJob[]
-  /** The first offset that has not been scanned. Undefined if the queue does not exist yet, or is provisional. */
-  readonly nextOffset: number | undefined
-  /** How many partitions the topic had when the queue was created. Undefined if unknown. */
-  readonly initialPartitionCount?: number | undefined
-  readonly retryCount?: number | undefined
-}
 
 export interface CoordinatorParts
   extends Pick<QueueTransactionsParts, 'inquire' | 'wakeLeader'>,
@@ -283,7 +250,7 @@ export class QueueCoordinator {
   }
 
   /** Returns the unused permits of a holding that an earlier coordinator or a failed request has left in the pool. */
-  async verifyPermits(queueId: QueueId, token: number, pool: RankedQueue | undefined): Promise<void> {
+  async verifyPermits({ token, pool, ...queueId }: VerifyPermitsRequest): Promise<void> {
     this.#permits.open(await this.#shards.shardOf(queueKey(queueId)), queueId, pool).verify(token)
   }
 
@@ -294,7 +261,7 @@ export class QueueCoordinator {
   }
 
   /** Like `list`, but also counts the jobs that are running under advance leases. */
-  async listCurrent(filter: QueueFilter): Promise<QueueListing> {
+  async listCurrent(filter: Sent<ListQueueStatesRequest>): Promise<QueueListing> {
     const queues = this.shards().flatMap((shard) => [...queuesOf(shard, filter)])
     await Promise.all(queues.flatMap((queue) => this.advanceLeases.recall(queue) ?? []))
     return this.list(filter)
@@ -306,7 +273,7 @@ export class QueueCoordinator {
     // Check leadership first, because a partition whose log was opened after the last metadata change has no shard yet.
     this.#shards.review()
     const shards = this.shards()
-    const filters: ListedFilter[] = []
+    const filters: Sent<ListedQueueFilter>[] = []
     const queues: QueueSummary[] = []
     for (const shard of shards) {
       for (const queue of queuesOf(shard, filter)) {
@@ -319,15 +286,15 @@ export class QueueCoordinator {
         else filters.push({ ...queueId, conditions: progress.shared.filter, pausedUntilMs: untilMs > nowMs ? untilMs : undefined })
       }
     }
-    return { queues, filters, loadedShards: shards.map(({ partition }) => partition) }
+    return { queues, filters, loaded: { partitions: shards.map(({ partition }) => partition) } }
   }
 
-  /** Returns up to `max` of the queue's oldest unfinished jobs, without leasing them. */
-  async peek(queueId: QueueId, max: number, filter: PeekFilter = {}): Promise<PeekResult> {
-    if (max > 0) await this.advanceLeases.recall(await this.inspect(queueId, (queue) => queue))
-    return this.inspect(queueId, ({ state }) => {
+  /** Returns up to `maxJobs` of the queue's oldest unfinished jobs, without leasing them. */
+  async peek(request: PeekQueueStateRequest): Promise<PeekQueueStateResponse> {
+    if (request.maxJobs > 0) await this.advanceLeases.recall(await this.inspect(request, (queue) => queue))
+    return this.inspect(request, ({ state }) => {
       const { nextOffset, initialPartitionCount, isProvisional, retryCount } = state.progress ?? {}
-      const jobs = oldestOf(state, max, filter)
+      const jobs = oldestOf(state, request)
       return { jobs, nextOffset: isProvisional === true ? undefined : nextOffset, initialPartitionCount, retryCount }
     })
   }
@@ -363,19 +330,27 @@ export class QueueCoordinator {
     return this.shards().flatMap((shard) => Array.from(shard.entities.values(), ({ state }) => ({ state, nowMs: this.#nowMs(shard) })))
   }
 
-  /** Discards the jobs of a queue, and resolves with their number. */
-  purge(topic: string, queueId: QueueId, range: PurgedRange): Promise<number> {
+  purge({
+    topic,
+    group,
+    topicId,
+    partition,
+    logStartOffset: from,
+    gaps,
+    ...range
+  }: PurgeQueueStateRequest): Promise<PurgeQueueStateResponse> {
+    const queueId = { group, topicId, partition }
     return this.change(topic, queueId, (state, nowMs) => {
       if (range.includesLeased !== true) this.#checkReported(topic, state)
-      const { records, purged } = purge(state, range, nowMs, this.#gapsOf(queueId, range.gaps))
-      return { records, respond: () => purged }
+      const { records, purged } = purge(state, { ...range, from }, nowMs, this.#gapsOf(queueId, gaps))
+      return { records, respond: () => ({ purged }) }
     })
   }
 
   /**
    * Restarts a queue at `offset`, or deletes the queue if `offset` is undefined. Rejects with `NON_EMPTY_GROUP` while jobs are in progress.
    */
-  async reset(topic: string, queueId: QueueId, offset: number | undefined): Promise<void> {
+  async reset({ topic, offset, ...queueId }: ResetQueueStateRequest): Promise<void> {
     const key = queueKey(queueId)
     const shard = await this.#shards.shardOf(key)
     await this.#checkTopic(topic, queueId)
@@ -393,10 +368,8 @@ export class QueueCoordinator {
     await this.advanceLeases.after(shard.entities.get(key), () => shard.changeInPieces(key, decide))
   }
 
-  async reportRetention(
-    queueId: QueueId,
-    { logStartOffset, gaps, atRiskOffset, validMs, createAtOffset, jobCutoff, provisionalTopic }: RetentionReport,
-  ): Promise<void> {
+  async reportRetention(report: ReportRetentionRequest): Promise<void> {
+    const { logStartOffset, gaps, atRiskOffset, validMs, createAtOffset, jobCutoff, provisionalTopic, ...queueId } = report
     const key = queueKey(queueId)
     if (provisionalTopic !== undefined) {
       // `change` would recall the advance lease of an existing queue.
@@ -601,10 +574,10 @@ export class QueueCoordinator {
   }
 }
 
-function queuesOf(shard: QueueShard, { group, topicId, topicIds }: QueueFilter): Iterable<LiveQueue> {
-  const wantedIds = topicId === undefined ? topicIds : [topicId]
-  const queues = wantedIds?.values().flatMap((id) => shard.entitiesOf(id)) ?? shard.entities.values()
-  return group === undefined ? queues : queues.filter(({ state }) => state.queueId.group === group)
+function queuesOf(shard: QueueShard, { group = '', topicId = '', topicIds = [] }: QueueFilter): Iterable<LiveQueue> {
+  const wantedIds = topicId === '' ? topicIds : [topicId]
+  const queues = wantedIds.length === 0 ? shard.entities.values() : wantedIds.values().flatMap((id) => shard.entitiesOf(id))
+  return group === '' ? queues : queues.filter(({ state }) => state.queueId.group === group)
 }
 
 /** The lease durations exclude `graceMs`. */
@@ -622,8 +595,8 @@ function answerOf(result: WorkerResult, nowMs: number, graceMs: number): WorkerR
   return { lost, blocked, cancelled, leased }
 }
 
-function oldestOf(queue: QueueState, max: number, { fromOffset = 0, state: wanted }: PeekFilter): TrackedJob[] {
-  const jobs: TrackedJob[] = []
+function oldestOf(queue: QueueState, { maxJobs: max, fromOffset = 0, state: wanted }: PeekQueueStateRequest): KeptJob[] {
+  const jobs: KeptJob[] = []
   if (max === 0 || wanted === 'unread') return jobs
   for (const number of [...queue.blockNumbers()].sort((a, b) => a - b))
     for (const [index, job] of queue.block(number).entries()) {

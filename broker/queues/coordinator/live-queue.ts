@@ -1,6 +1,6 @@
 /** A queue as an entity of a shard: its replicated state, and the coordinator's in-memory status for it. */
+import type { JobCutoff } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { Entity, EntityKind } from '../../coordinator/shard.ts'
-import type { JobCutoff } from '../leader/job-retention.ts'
 import { activeTaskOf } from '../move-tasks/task-state.ts'
 import { decodeRecord, encodeRecord, parseQueueKey, queueKey } from '../state/queue-records.ts'
 import { type QueueRecord, QueueState } from '../state/queue-state.ts'

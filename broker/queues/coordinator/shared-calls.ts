@@ -1,13 +1,19 @@
 /** The calls to and from the coordinator of the state that the partitions of a queue share (`../limits/shared-state.ts`). */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type {
+  ChangeSharedQueueRequest,
+  PermitRequest,
+  PermitResponse,
+  RefreshQueueRequest,
+} from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
-import type { TopicPartition } from '../../../protocol/naming/ids.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import type { NodeServices } from '../../membership/services.ts'
+import type { Sent } from '../../records/method.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import { type ListQueuesDeps, listQueues } from '../list-queues.ts'
 import type { PermitHolding, QueueId, QueueState } from '../state/queue-state.ts'
-import { PermitPool, type PermitRequest, type PermitResponse } from '../limits/concurrency/permit-pool.ts'
+import { PermitPool } from '../limits/concurrency/permit-pool.ts'
 import type { SharedQueue } from '../leader/leader-policies.ts'
 import { RateTurns } from '../limits/rate-turns.ts'
 import {
@@ -19,18 +25,12 @@ import {
   sharedOf,
   sharedRecord,
 } from '../limits/shared-state.ts'
-import { callCoordinator, queueIdOf, TIMEOUT_MS } from './coordinator-client.ts'
+import { callCoordinator, type CoordinatorClientDeps, queueIdOf, TIMEOUT_MS } from './coordinator-client.ts'
 
 /** How long a response waits until the next partitions know that it has freed permits. A worker's next request then finds a job. */
 const WAKE_WAIT_MS = 100
 
-export type SharedCallDeps = ListQueuesDeps &
-  Pick<NodeServices, 'view' | 'runtime'> & {
-    readonly queues: {
-      coordinatorOf(queueId: QueueId): Promise<TopicPartition>
-      refresh(topic: string, queueId: QueueId, keepsPosition: boolean, needsReport?: boolean): number
-    }
-  }
+export type SharedCallDeps = ListQueuesDeps & CoordinatorClientDeps & Pick<NodeServices, 'runtime'>
 
 type QueueRef = Pick<SharedId, 'group' | 'topicId'>
 
@@ -38,9 +38,9 @@ const TURNS = new WeakMap<QueueState, RateTurns>()
 const POOLS = new WeakMap<QueueState, PermitPool>()
 
 /** Runs on the coordinator of the shared state. */
-export function changeShared(broker: SharedCallDeps, id: SharedId, request: SharedRequest): Promise<SharedResponse> {
-  if (request.permits !== undefined) return changePermits(broker, id, request.permits)
-  return broker.queues.coordinator.change(id.topic, queueIdOf(id, SHARED_PARTITION), (state, nowMs) => {
+export function changeShared(broker: SharedCallDeps, request: Sent<ChangeSharedQueueRequest>): Promise<SharedResponse> {
+  if (request.permits !== undefined) return changePermits(broker, request, request.permits)
+  return broker.queues.coordinator.change(request.topic, queueIdOf(request, SHARED_PARTITION), (state, nowMs) => {
     const turns = TURNS.get(state) ?? new RateTurns()
     TURNS.set(state, turns)
     const { records, response } = decideShared(state, request, nowMs, turns)
@@ -75,9 +75,8 @@ async function changePermits(broker: SharedCallDeps, id: SharedId, request: Perm
 }
 
 async function verifyPermits(broker: SharedCallDeps, id: SharedId, { member, partition, token }: PermitHolding): Promise<void> {
-  const { queues, catchUp } = broker
   if (member !== undefined && named(broker, member) === undefined) {
-    await catchUp.sync()
+    await broker.catchUp.sync()
     // The leases of a deleted topic are gone.
     if (named(broker, member) === undefined) {
       await changePermits(broker, id, { member, partition, token, nextToken: 0, limit: 0, leasedCount: 0, wantedCount: 0 })
@@ -85,11 +84,7 @@ async function verifyPermits(broker: SharedCallDeps, id: SharedId, { member, par
     }
   }
   const queueId = queueIdOf(member ?? id, partition)
-  const pool = linkTo(id, member)
-  await callCoordinator(broker, queueId, {
-    local: () => queues.coordinator.verifyPermits(queueId, token, pool),
-    remote: (node) => node.verifyPermits(queueId, token, pool),
-  })
+  await callCoordinator(broker, queueId, 'QueueCoordinator/VerifyPermits', { ...queueId, token, pool: linkTo(id, member) })
 }
 
 /** Adds the name of the topic. Undefined if the topic was deleted. */
@@ -121,34 +116,24 @@ export async function requestPermits(
 
 /** Calls `Queues.refresh` on the leader of a partition. Never rejects. */
 export async function refreshLeader(
-  { router, queues }: SharedCallDeps,
-  id: SharedId,
+  { router }: SharedCallDeps,
+  { group, topic, topicId }: SharedId,
   partition: number,
-  {
-    keepsPosition,
-    needsReport,
-    retryMs = 0,
-  }: { readonly keepsPosition: boolean; readonly needsReport?: true | undefined; readonly retryMs?: number },
+  { retryMs = 0, ...flags }: Pick<RefreshQueueRequest, 'keepsPosition' | 'needsReport'> & { readonly retryMs?: number },
 ): Promise<void> {
-  const queueId = queueIdOf(id, partition)
-  const target = { ...id, partition }
-  const refreshed = router.toLeader(THIS_NODE, target, {
-    kind: 'idempotent',
-    timeoutMs: TIMEOUT_MS,
-    retryMs,
-    local: () => queues.refresh(id.topic, queueId, keepsPosition, needsReport),
-    remote: (node) => node.refreshQueue(id.topic, queueId, keepsPosition, needsReport),
-  })
-  await refreshed.catch(() => {})
+  const request = { group, topic, topicId, partition, ...flags }
+  await router.callLeader(THIS_NODE, request, 'QueueCoordinator/Refresh', request, { timeoutMs: TIMEOUT_MS, retryMs }).catch(() => {})
 }
 
 /** Sends a request to the coordinator of the shared state. A repeated reservation only leaves a time slot unused. */
-export function callShared(broker: SharedCallDeps, id: SharedId, request: SharedRequest): Promise<SharedResponse> {
-  return callCoordinator(broker, queueIdOf(id, SHARED_PARTITION), {
-    retryMs: broker.router.failoverMs,
-    local: () => changeShared(broker, id, request),
-    remote: (node) => node.changeSharedQueue(id, request),
-  })
+export function callShared(
+  broker: SharedCallDeps,
+  id: SharedId,
+  { initialFilter, filter, starts, permits, pauseMs }: SharedRequest,
+): Promise<SharedResponse> {
+  const request = { group: id.group, topic: id.topic, topicId: id.topicId, initialFilter, filter, starts, permits, pauseMs }
+  const retryMs = broker.router.failoverMs
+  return callCoordinator(broker, queueIdOf(id, SHARED_PARTITION), 'QueueCoordinator/ChangeShared', request, { retryMs })
 }
 
 export function sharedQueue(broker: SharedCallDeps, id: SharedId, partition: number): SharedQueue {

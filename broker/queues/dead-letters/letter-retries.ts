@@ -15,7 +15,7 @@ import { type Letter, PAGE_SIZE_MAX } from './page.ts'
 const DUPLICATE_DISTANCE_MAX = 10_000
 const DUPLICATE_SCANS_MAX = 16
 
-export async function retryLetters(retries: JobRetries, queue: LetterQueue, failed: FailedJobs): Promise<RetryRefusal[]> {
+export async function retryLetters(retries: JobRetries, queue: LetterQueue, failed: FailedJobs): Promise<readonly RetryRefusal[]> {
   const letters = await unresolvedLetters(queue, failed)
   const { logStartOffset, highWatermark, gaps } = queue.log
   const refusals: RetryRefusal[] = []
@@ -51,7 +51,7 @@ async function complete(
   queue: LetterQueue,
   failed: FailedJobs,
   letters: ReadonlySet<number>,
-): Promise<RetryRefusal[]> {
+): Promise<readonly RetryRefusal[]> {
   const finish = (offsets: readonly number[]): Promise<void> =>
     queue.commit((journal) => {
       const isOwn =

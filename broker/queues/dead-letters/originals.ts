@@ -6,6 +6,13 @@
  * this to hold, the original is always read after the key index has reached the end of the log.
  */
 import { createHash } from 'node:crypto'
+import type {
+  AppendRedrivenRequest,
+  InspectedOriginal,
+  InspectOriginalsRequest,
+  InspectOriginalsResponse,
+} from '../../../protocol/gen/tidemark/v1/redrive.ts'
+import type { TopicPartition } from '../../../protocol/naming/ids.ts'
 import { readLastOffset } from '../../../protocol/records/batch-header.ts'
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import { applicationHeaders, verifiedHistory } from '../../../protocol/jobs/dead-letters.ts'
@@ -24,50 +31,19 @@ import { type KeyIndex, KeyIndexes } from './key-index.ts'
 
 export type OriginalsDeps = Pick<NodeServices, 'onStop' | 'readMemory'> & AppendDeps
 
-/** The operations of `Originals` on another node. */
-export interface RemoteOriginals {
-  inspectOriginals(request: InspectRequest): Promise<Inspection>
-  appendRedriven(request: AppendRequest): Promise<number | undefined>
-}
-
 /** The time limit for updating the key index in one call. Reading the original records has a separate limit of the same length. */
 const STEP_MS = 1000
 
 /** How long the replicas may take to acknowledge a batch. */
 export const APPEND_TIMEOUT_MS = 10_000
 
-export interface Destination {
-  readonly topic: string
-  readonly topicId: string
-  readonly partition: number
-}
-
-export interface InspectRequest extends Destination {
-  readonly claims: readonly { readonly offset: number; readonly digest: Buffer }[]
-  readonly checkKeys: boolean
-}
-
-export interface Original {
+export interface Original extends Readonly<InspectedOriginal> {
   /**
    * The status of a dead letter's original record. `current`: it is still valid. `superseded`: a later record has the same key, or
    * compaction has removed it. `unverifiable`: the offset is outside the log, for example because of retention, or holds a different
    * record.
    */
   readonly state: 'current' | 'superseded' | 'unverifiable'
-  /** The position (`<partition>-<offset>`) of the record before its first redrive. Undefined if the original was not found. */
-  readonly first?: string | undefined
-  readonly redriven: number
-}
-
-export interface Inspection {
-  readonly highWatermark: number
-  /** One result per entry of the request's `claims`, in order. If the list is shorter, the remaining entries need another call. */
-  readonly originals: readonly Original[]
-}
-
-export interface AppendRequest extends Destination {
-  readonly batch: Buffer
-  readonly originOffsets: readonly number[]
 }
 
 /** A hash of a record's key, value and application headers. A dead letter has the same hash as its original. */
@@ -88,7 +64,7 @@ export class Originals {
     broker.onStop(() => this.#indexes.clear())
   }
 
-  async inspect(request: InspectRequest): Promise<Inspection> {
+  async inspect(request: InspectOriginalsRequest): Promise<InspectOriginalsResponse> {
     this.#broker.checkServing()
     const partition = requireLeaderPartition(this.#broker, request)
     const { highWatermark, stableOffset, records: log } = partition
@@ -119,7 +95,7 @@ export class Originals {
    * Appends a batch of redriven records, and resolves with its offset. In a compacted topic, rejects with `BUSY` and writes nothing if
    * one of the keys has been written since `inspect`, or at or above the last stable offset.
    */
-  async append(context: RequestContext, request: AppendRequest): Promise<number> {
+  async append(context: RequestContext, request: AppendRedrivenRequest): Promise<number> {
     const { topic, topicId, batch, originOffsets } = request
     let isImmediate = false
     try {
@@ -205,6 +181,6 @@ export class Originals {
   }
 }
 
-function keysChanged({ topic, partition }: Destination): TidemarkError {
+function keysChanged({ topic, partition }: TopicPartition): TidemarkError {
   return new TidemarkError('BUSY', `keys of ${topic}-${partition} changed while dead letters were being redriven`, { retryAfterMs: 10 })
 }

@@ -1,35 +1,23 @@
 /** Listing, redriving and dropping dead letters are paginated. This file defines the request and result of one page. */
+import type {
+  DeadLetterFilter,
+  ListDeadLettersRequest,
+  ListDeadLettersResponse,
+  RedriveDeadLettersRequest,
+  RedriveDeadLettersResponse,
+} from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
-import type { DeadLetterOrigin, SkipReason } from '../../../protocol/jobs/dead-letters.ts'
+import type { DeadLetterOrigin } from '../../../protocol/jobs/dead-letters.ts'
+import type { Sent } from '../../records/method.ts'
 
 /** Maximum number of dead letters in a page. */
 export const PAGE_SIZE_MAX = 1000
 
-export interface LetterFilter {
-  readonly reasonContains: string
-  readonly reason?: string | undefined
-  readonly key?: Buffer | undefined
-  readonly sinceMs: number
-}
-
-export interface PageRequest {
+/** The fields of the three methods of `DeadLetters`. A list is a dry run. */
+export interface PageRequest
+  extends Readonly<RedriveDeadLettersRequest>,
+    Readonly<Partial<Pick<ListDeadLettersRequest, 'countOnly' | 'keysOnly'>>> {
   readonly action: 'list' | 'redrive' | 'drop'
-  /** The queue's source topic, as opposed to its dead-letter topic. */
-  readonly topic: string
-  readonly group: string
-  readonly filter: LetterFilter
-  /** The token of the page to process, from an earlier response. Empty for the first page. */
-  readonly pageToken: string
-  /** Maximum number of dead letters in this page. 0 selects `PAGE_SIZE_MAX`. */
-  readonly pageSize: number
-  /** If true, nothing is changed. Always true for `list`. */
-  readonly isDryRun: boolean
-  /** Whether every group of the topic receives the redriven records. */
-  readonly allGroups?: boolean | undefined
-  /** How much of each dead letter the response includes: nothing, the record without its value and headers, or the full record. */
-  readonly detail: 'none' | 'keys' | 'full'
-  /** Idempotency key. Empty if the caller never retries. */
-  readonly requestId: string
 }
 
 /** A record of the dead-letter topic that belongs to the queue. */
@@ -43,38 +31,12 @@ export function inPartition({ record, origin }: Letter, partition: number): Lett
   return { record, origin: { ...origin, partition } }
 }
 
-export interface ListedLetter {
-  /** The dead-letter topic. */
-  readonly topic: string
-  readonly partition: number
-  readonly record: RecordView
-  readonly originPartition: number
-  readonly originOffset: number
-  readonly attempts: number
-  readonly reason: string
-  readonly redriven: number
-}
-
-export interface SkippedLetter {
-  readonly originPartition: number
-  readonly originOffset: number
-  readonly reason: SkipReason
-}
-
-export interface Page {
-  readonly letters: readonly ListedLetter[]
-  readonly count: number
-  /** The number of dead letters in this page for each failure reason. Set only for `list`. */
-  readonly reasons: readonly { readonly reason: string; readonly count: number }[]
-  readonly skipped: readonly SkippedLetter[]
-  /** The token of the next page. Empty if this is the last page. */
-  readonly nextPageToken: string
-  readonly samePageToken: string
-}
+export type Page = Sent<ListDeadLettersResponse & RedriveDeadLettersResponse>
 
 export const EMPTY_PAGE: Page = { letters: [], count: 0, reasons: [], skipped: [], nextPageToken: '', samePageToken: '' }
 
-export function matches({ reasonContains, reason, key, sinceMs }: LetterFilter, { record, origin }: Letter): boolean {
+export function matches(filter: DeadLetterFilter | undefined, { record, origin }: Letter): boolean {
+  const { reasonContains = '', reason, key, sinceMs = 0 } = filter ?? {}
   if (!origin.reason.includes(reasonContains) || (reason !== undefined && origin.reason !== reason)) return false
   if (key !== undefined && record.key?.equals(key) !== true) return false
   return sinceMs === 0 || record.timestampMs >= sinceMs

@@ -3,10 +3,12 @@
  * same partition run one after the other.
  */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import type { DeadLetter } from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import { batchRecordsMax } from '../../../protocol/jobs/backlog.ts'
 import type { Cursor } from '../../../protocol/jobs/dead-letter-cursor.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type RetryLettersRequest, type RetryRefusal } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
+import { toRecordMessage } from '../../../protocol/records/record-message.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { rangeReaching } from '../status/token-search.ts'
 import { queueKey } from '../state/queue-records.ts'
@@ -16,12 +18,12 @@ import type { LetterQueueDeps } from './letter-queue.ts'
 import { LetterQueue, type LetterQueueName, queueIdOf, resolvedBy, type Scan, withReceipt } from './letter-queue.ts'
 import { recoverRetry, retryLetters } from './letter-retries.ts'
 import { Originals } from './originals.ts'
-import { type Letter, type ListedLetter, matches, PAGE_SIZE_MAX, type Page, type PageRequest, sizeOf } from './page.ts'
+import { type Letter, matches, PAGE_SIZE_MAX, type Page, type PageRequest, sizeOf } from './page.ts'
 import type { PlanDeps } from './plan.ts'
 import { type AcceptedLetter, type Plan, planRedrive, planSelection } from './plan.ts'
 import { Redrive } from './redrive.ts'
 
-export type PagesDeps = PlanDeps & LetterQueueDeps
+export type PagesDeps = PlanDeps & LetterQueueDeps & { readonly deadLetters: DeadLetterPages }
 
 /** Maximum number of page requests that are running or queued on one node. Each holds its dead letters in memory. */
 const PAGES_MAX = 32
@@ -41,8 +43,6 @@ export interface PageResult extends Pick<Page, 'letters' | 'count' | 'reasons' |
   readonly endOffset: number
 }
 
-const instances = new WeakMap<PagesDeps, DeadLetterPages>()
-
 export class DeadLetterPages {
   readonly broker: PagesDeps
   readonly originals: Originals
@@ -50,16 +50,9 @@ export class DeadLetterPages {
   readonly #lastPage = new Map<string, Promise<unknown>>()
   #pageCount = 0
 
-  private constructor(broker: PagesDeps) {
+  constructor(broker: PagesDeps) {
     this.broker = broker
     this.originals = new Originals(broker)
-  }
-
-  /** Returns the node's only instance, which its gRPC and HTTP listeners share. */
-  static of(broker: PagesDeps): DeadLetterPages {
-    const pages = instances.get(broker) ?? new DeadLetterPages(broker)
-    instances.set(broker, pages)
-    return pages
   }
 
   async run(context: RequestContext, name: LetterQueueName, cursor: Cursor, request: PageRequest): Promise<PageResult> {
@@ -68,14 +61,14 @@ export class DeadLetterPages {
     const run = (): Promise<PageResult> => this.#run(context, name, cursor, request)
     this.#pageCount++
     try {
-      return await (request.isDryRun ? run() : this.runSerially(queueKey(queueIdOf(name)), run))
+      return await (request.dryRun ? run() : this.runSerially(queueKey(queueIdOf(name)), run))
     } finally {
       this.#pageCount--
     }
   }
 
   /** Retries failed jobs whose letters are in a partition that this node coordinates. Resolves with the jobs that stay failed. */
-  async retry({ deadTopicId, deadPartition: partition, failed }: RetryLettersRequest): Promise<RetryRefusal[]> {
+  async retry({ deadTopicId, deadPartition: partition, failed }: RetryLettersRequest): Promise<readonly RetryRefusal[]> {
     if (failed === undefined) return []
     const { group } = failed
     const [place, dead] = [await placeById(this.broker, failed), await placeById(this.broker, { group, topicId: deadTopicId, partition })]
@@ -113,9 +106,9 @@ export class DeadLetterPages {
 
   async #run(context: RequestContext, name: LetterQueueName, cursor: Cursor, request: PageRequest): Promise<PageResult> {
     const { quotas } = this.broker
-    const { action, isDryRun, detail, requestId } = request
+    const { action, dryRun: isDryRun, includeLetters, keysOnly, requestId } = request
     if (context.signal.aborted) throw new TidemarkError('CANCELLED', 'the caller cancelled the request', { outcome: 'failed' })
-    const overQuota = detail === 'none' ? undefined : quotas.refusal(context, 'consumer_byte_rate')
+    const overQuota = includeLetters ? quotas.refusal(context, 'consumer_byte_rate') : undefined
     if (overQuota !== undefined) throw overQuota
     const queue = await LetterQueue.open(this.broker, name)
     const endOffset = Math.min(cursor.endOffset ?? Number.POSITIVE_INFINITY, queue.log.stableOffset)
@@ -130,7 +123,7 @@ export class DeadLetterPages {
       from: cursor.offset,
       upTo: Math.min(endOffset, cursor.stopOffset ?? endOffset),
       maxLetters: Math.max(limit, LOOKAHEAD_MIN),
-      maxBytes: detail === 'full' ? Math.min(PAGE_BYTES, quotas.readableBytes(context)) : PAGE_BYTES,
+      maxBytes: includeLetters && !keysOnly ? Math.min(PAGE_BYTES, quotas.readableBytes(context)) : PAGE_BYTES,
       isWanted: (letter) => queue.isOwn(letter) && matches(request.filter, letter),
     })
     const source = this.broker.view.image.topics.get(name.topic)
@@ -138,10 +131,11 @@ export class DeadLetterPages {
     const plan =
       action === 'redrive'
         ? await planRedrive(this, required(source, name.topic), { ...selection, group: request.allGroups ? undefined : name.group })
-        : await planSelection(this, detail === 'none' ? undefined : source, selection)
+        : await planSelection(this, includeLetters ? source : undefined, selection)
     if (!isDryRun) await this.#apply(context, queue, request, { source, scan, plan })
-    const letters = detail === 'none' ? [] : plan.accepted.map((letter) => listed(name, letter, detail))
-    const bytes = letters.reduce((sum, { record }) => sum + sizeOf(record), 0)
+    const shown = !includeLetters ? [] : keysOnly ? plan.accepted.map(withOnlyKey) : plan.accepted
+    const letters = shown.map((letter) => listed(name, letter))
+    const bytes = shown.reduce((sum, { record }) => sum + sizeOf(record), 0)
     quotas.count('consumer_byte_rate', context, bytes)
     const byReason = action === 'list' ? [...Map.groupBy(plan.accepted, ({ origin }) => origin.reason)] : []
     const reasons = byReason.map(([reason, all]) => ({ reason, count: all.length }))
@@ -184,15 +178,16 @@ function required(source: TopicMetadata | undefined, name: string): TopicMetadat
   throw new TidemarkError('UNKNOWN_TOPIC', `cannot redrive dead letters: no topic named ${JSON.stringify(name)}`, { outcome: 'failed' })
 }
 
-function listed(
-  { deadTopic, partition }: LetterQueueName,
-  { record, origin, history }: AcceptedLetter,
-  detail: 'keys' | 'full',
-): ListedLetter {
+function withOnlyKey(letter: AcceptedLetter): AcceptedLetter {
+  return { ...letter, record: { ...letter.record, value: null, headers: [] } }
+}
+
+function listed({ deadTopic, partition }: LetterQueueName, { record, origin, history }: AcceptedLetter): DeadLetter {
   return {
     topic: deadTopic.name,
     partition,
-    record: detail === 'full' ? record : { ...record, value: null, headers: [] },
+    offset: record.offset,
+    record: toRecordMessage(record),
     originPartition: origin.partition,
     originOffset: origin.offset,
     attempts: origin.attempts,

@@ -4,6 +4,7 @@
  */
 import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import type { SkippedDeadLetter } from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import { BATCH_HEADER_BYTES } from '../../../protocol/records/batch-header.ts'
 import { compressToFit } from '../../../protocol/records/batch-rewrite.ts'
@@ -15,11 +16,11 @@ import type { Router } from '../../records/router.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import { findInvalid } from '../../records/schema-check.ts'
 import { WINDOWS_MAX } from './key-index.ts'
-import type { OriginalsDeps, RemoteOriginals } from './originals.ts'
-import { digestOf, type InspectRequest, type Original, type Originals } from './originals.ts'
-import type { Letter, SkippedLetter } from './page.ts'
+import type { OriginalsDeps } from './originals.ts'
+import { digestOf, type Original, type Originals } from './originals.ts'
+import type { Letter } from './page.ts'
 
-export type PlanDeps = { readonly router: Router<RemoteOriginals> } & OriginalsDeps & Pick<NodeServices, 'time'> & LogPositionsDeps
+export type PlanDeps = { readonly router: Router } & OriginalsDeps & Pick<NodeServices, 'time'> & LogPositionsDeps
 
 /** A record that was redriven this many times is skipped, because it needs manual attention. */
 const REDRIVES_MAX = 3
@@ -53,7 +54,7 @@ export interface PlannedBatch {
 
 export interface Plan {
   readonly accepted: AcceptedLetter[]
-  readonly skipped: SkippedLetter[]
+  readonly skipped: SkippedDeadLetter[]
   readonly batches: PlannedBatch[]
   /** The offset of the first dead letter that is left for the next page. Undefined if the plan covers all given dead letters. */
   cutOffset: number | undefined
@@ -200,7 +201,7 @@ interface Inspected {
  * queried; the others are left for a later page.
  */
 async function inspect(
-  { broker, originals }: PlanParts,
+  { broker }: PlanParts,
   source: TopicMetadata,
   letters: readonly Letter[],
   { needsOriginal, checkKeys }: { readonly needsOriginal: (letter: Letter) => boolean; readonly checkKeys: boolean },
@@ -210,15 +211,12 @@ async function inspect(
   const calls = partitions.map(async ([partition, all]) => {
     const claimed = all.filter(needsOriginal)
     const claims = claimed.map(({ record, origin }) => ({ offset: origin.offset, digest: digestOf(record) }))
-    const request: InspectRequest = { topic: source.name, topicId: source.topicId, partition, claims, checkKeys }
-    const response = await broker.router.toLeader(THIS_NODE, request, {
-      kind: 'read',
+    const request = { topic: source.name, topicId: source.topicId, partition, claims, checkKeys }
+    const response = await broker.router.callLeader(THIS_NODE, request, 'Redrive/InspectOriginals', request, {
       timeoutMs: INSPECT_TIMEOUT_MS,
-      local: () => originals.inspect(request),
-      remote: (node) => node.inspectOriginals(request),
     })
     inspected.highWatermarks.set(partition, response.highWatermark)
-    for (const [at, original] of response.originals.entries()) inspected.originals.set(claimed[at] as Letter, original)
+    for (const [at, original] of response.originals.entries()) inspected.originals.set(claimed[at] as Letter, original as Original)
   })
   await Promise.all(calls)
   return inspected
@@ -234,7 +232,7 @@ function historyOf({ record, origin }: Letter, original: Original | undefined, s
   return origin.topicId === source?.topicId ? origin.history : { ...origin.history, first: undefined }
 }
 
-function skip({ origin }: Letter, reason: SkipReason): SkippedLetter {
+function skip({ origin }: Letter, reason: SkipReason): SkippedDeadLetter {
   return { originPartition: origin.partition, originOffset: origin.offset, reason }
 }
 

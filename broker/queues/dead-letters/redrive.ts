@@ -13,6 +13,7 @@
  */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
+import { fromErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import {
   patchProducer,
   readBaseOffset,
@@ -31,7 +32,7 @@ import { nodeContext } from '../../records/node-context.ts'
 import { logRangeOf, readBatches } from '../../records/read-batches.ts'
 import { copyTokenOf } from '../leader/record-options.ts'
 import { checkIdle, type LetterQueue, type LetterQueueDeps, withReceipt } from './letter-queue.ts'
-import { APPEND_TIMEOUT_MS, type AppendRequest } from './originals.ts'
+import { APPEND_TIMEOUT_MS } from './originals.ts'
 import { inPartition, type Letter } from './page.ts'
 import { type PlannedBatch, type PlanParts, planRedrive } from './plan.ts'
 
@@ -155,23 +156,27 @@ export class Redrive {
     const { topicId, partition, producerId, baseSequence } = pending
     patchProducer(batch, 0, { id: producerId, epoch: 0, baseSequence })
     const originOffsets = letters.map(({ origin }) => origin.offset)
-    const request: AppendRequest = { topic: source.name, topicId, partition, batch, originOffsets }
-    let baseOffset: number | undefined
+    const request = { topic: source.name, topicId, partition, batch, originOffsets }
+    let baseOffset: number
     try {
       // Do not pass on `isForwarded` from the context: the page request may have been forwarded, but this append is a separate call.
-      baseOffset = await broker.router.toLeader<number | undefined>({ access: context.access, clientId: context.clientId }, request, {
+      baseOffset = await broker.router.toLeader({ access: context.access, clientId: context.clientId }, request, {
         kind: 'write',
         permissions: [['write', 'topic', source.name]],
         timeoutMs: APPEND_TIMEOUT_MS + RESPONSE_MS,
         local: () => originals.append(context, request),
-        remote: (node) => node.appendRedriven(request),
+        remote: async (node) => {
+          const response = await node.call('Redrive/AppendRedriven', request)
+          if (response.error !== undefined) throw fromErrorDetail(response.error, response.notWritten ? 'failed' : 'indeterminate')
+          return response.baseOffset as number
+        },
       })
     } catch (caught) {
       const error = TidemarkError.from(caught)
       if (error.outcome === 'failed') return error
       throw error
     }
-    if (baseOffset !== undefined) await this.#link(pending, letters, { baseOffset, count: letters.length })
+    await this.#link(pending, letters, { baseOffset, count: letters.length })
     return undefined
   }
 

@@ -6,6 +6,7 @@
  * the claim whenever it is made.
  */
 import { hash } from 'node:crypto'
+import type { ClaimIdsResponse } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import { murmur2 } from '../../../protocol/records/partitioner.ts'
 import { ClaimIndex } from './claim-index.ts'
 
@@ -42,12 +43,6 @@ export interface JobPosition {
 /** The first job with a deduplication id. After an unclean election, its position can have another job, whose token differs. */
 export interface FirstJob extends JobPosition {
   readonly tokenHash: number
-}
-
-export interface ClaimResult {
-  /** The number of claims that were processed. */
-  readonly count: number
-  readonly duplicates: (FirstJob & { readonly index: number })[]
 }
 
 export interface ClaimRules {
@@ -115,9 +110,9 @@ export class ClaimTable {
   }
 
   /** Decides the claims in `request`, in order, until there is no room. A record that has claimed its id before is not a duplicate. */
-  claim(request: ClaimPage, rules: ClaimRules): ClaimResult & { readonly records: ClaimRecord[] } {
+  claim(request: ClaimPage, rules: ClaimRules): ClaimIdsResponse & { readonly records: ClaimRecord[] } {
     const { partition, claims } = request
-    const duplicates: ClaimResult['duplicates'] = []
+    const duplicates: ClaimIdsResponse['duplicates'] = []
     const added: Buffer[] = []
     const addedByHash = new Map<number, Pick<ClaimPage, 'partition' | 'claims'>[]>()
     let index = 0

@@ -8,21 +8,18 @@ import { gapsOf } from '../../../controller/metadata/archives.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type FreeIdsRequest, type FreeIdsResponse } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
+import type { ClaimIdsRequest, ClaimIdsResponse } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import { DESCRIBED_JOBS_MAX } from '../../../protocol/jobs/job-results.ts'
 import { gapAt } from '../../../protocol/records/offset-gaps.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
+import type { Sent } from '../../records/method.ts'
+import { callCoordinator } from '../coordinator/coordinator-client.ts'
 import { listQueues } from '../list-queues.ts'
 import { DEDUPE_ID } from '../state/queue-memory.ts'
 import type { QueueId, QueueState } from '../state/queue-state.ts'
-import { CLAIM_BYTES, type ClaimRecord, type ClaimResult, type ClaimRules, type ClaimTable } from './claim-table.ts'
+import { CLAIM_BYTES, type ClaimRecord, type ClaimRules, type ClaimTable } from './claim-table.ts'
 import { isRecordLost } from './lost-records.ts'
-import {
-  atOptionsCoordinator,
-  type ClaimRequest,
-  type OptionDeps,
-  oldestTimestamp,
-  optionsQueueOf,
-} from '../coordinator/option-services.ts'
+import { type OptionDeps, oldestTimestamp, optionsQueueOf } from '../coordinator/option-services.ts'
 
 /** How far a record's timestamp may be behind those of earlier records. A producer retries for two minutes by default. */
 const LATE_MS = 150_000
@@ -47,13 +44,8 @@ export class Deduplicator {
     this.#broker = broker
   }
 
-  /** Sends a partition leader's claims to their coordinator. */
-  send(request: ClaimRequest): Promise<ClaimResult> {
-    return atOptionsCoordinator(this.#broker, request, { local: () => this.claim(request), remote: (node) => node.claimIds(request) })
-  }
-
   /** Resolves once the claims are committed. */
-  async claim(request: ClaimRequest): Promise<ClaimResult> {
+  async claim(request: ClaimIdsRequest): Promise<ClaimIdsResponse> {
     const { topic, topicId, partition, leaderEpoch, claims, forgetFrom } = request
     const { queues, view, catchUp } = this.#broker
     const queueId = optionsQueueOf(request)
@@ -80,8 +72,8 @@ export class Deduplicator {
     })
   }
 
-  sendFree(request: FreeIdsRequest): Promise<FreeIdsResponse> {
-    return atOptionsCoordinator(this.#broker, request, { local: () => this.free(request), remote: (node) => node.freeIds(request) })
+  sendFree(request: Sent<FreeIdsRequest>): Promise<Sent<FreeIdsResponse>> {
+    return callCoordinator(this.#broker, optionsQueueOf(request), 'QueueCoordinator/FreeIds', request)
   }
 
   /** See `FreeIdsRequest`. */
@@ -126,7 +118,7 @@ export class Deduplicator {
   }
 
   /** Removes the matching claims whose records other partitions have lost. Their new leaders do that only once they serve a worker. */
-  async #forgetLost(request: ClaimRequest): Promise<void> {
+  async #forgetLost(request: ClaimIdsRequest): Promise<void> {
     const source = topicById(this.#broker.view.image, request.topicId)
     if (!source?.partitions.some(({ leaderEpoch }, partition) => partition !== request.partition && leaderEpoch > 0)) return
     const queueId = optionsQueueOf(request)

@@ -6,24 +6,24 @@
  * or that no worker has reached. A deleted queue looks like one that no worker has started, so its deletion releases its holds.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type {
+  HoldResultsRequest,
+  HoldResultsResponse,
+  ReleaseHoldsRequest,
+  ReleaseHoldsResponse,
+} from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { JobRef } from '../../../protocol/jobs/job-ids.ts'
 import { HOLD_CACHE_MS } from '../../../protocol/jobs/job-options.ts'
 import { resultsTopics } from '../../../protocol/jobs/job-results.ts'
 import { sleep } from '../../../protocol/retry.ts'
 import type { Partition } from '../../partitions/partition.ts'
+import type { Sent } from '../../records/method.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import type { SharedId } from '../limits/shared-state.ts'
 import type { QueueId } from '../state/queue-state.ts'
 import type { QueueSummary } from '../coordinator/queue-summary.ts'
-import { TIMEOUT_MS } from '../coordinator/coordinator-client.ts'
-import {
-  atOptionsCoordinator,
-  type HoldRequest,
-  type OptionDeps,
-  oldestTimestamp,
-  optionsQueueOf,
-  type ReleaseRequest,
-} from '../coordinator/option-services.ts'
+import { callCoordinator, TIMEOUT_MS } from '../coordinator/coordinator-client.ts'
+import { type OptionDeps, oldestTimestamp, optionsQueueOf } from '../coordinator/option-services.ts'
 import type { ResultHold } from '../state/option-state.ts'
 
 const DAY_MS = 86_400_000
@@ -60,24 +60,15 @@ export class ResultHolds {
   async release({ topicId, group }: Omit<QueueId, 'partition'>): Promise<void> {
     const { router, queues, runtime } = this.#broker
     const { name: topic, metadata } = queues.coordinator.topic
+    const options = { timeoutMs: TIMEOUT_MS, retryMs: router.failoverMs }
     const releases = (metadata?.partitions ?? []).map((_, shard) =>
-      router.toLeader(
-        THIS_NODE,
-        { topic, partition: shard },
-        {
-          kind: 'idempotent',
-          timeoutMs: TIMEOUT_MS,
-          retryMs: router.failoverMs,
-          local: () => this.releaseInShard({ topicId, group, shard }),
-          remote: (node) => node.releaseHolds({ topicId, group, shard }),
-        },
-      ),
+      router.callLeader(THIS_NODE, { topic, partition: shard }, 'QueueCoordinator/ReleaseHolds', { topicId, group, shard }, options),
     )
     if ((await Promise.all(releases)).some(({ count }) => count > 0)) await sleep(2 * HOLD_CACHE_MS, runtime.timers)
   }
 
   /** Runs on the shard's coordinator. */
-  async releaseInShard({ topicId, group, shard: number }: ReleaseRequest): Promise<{ readonly count: number }> {
+  async releaseInShard({ topicId, group, shard: number }: ReleaseHoldsRequest): Promise<ReleaseHoldsResponse> {
     const { queues, view } = this.#broker
     const shard = queues.coordinator.shards().find(({ partition }) => partition === number)
     if (shard === undefined) throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS')
@@ -100,7 +91,7 @@ export class ResultHolds {
   }
 
   /** Runs on the coordinator. */
-  async change({ hold, ...id }: HoldRequest): Promise<{ readonly holds: ResultHold[] }> {
+  async change({ hold, ...id }: HoldResultsRequest): Promise<HoldResultsResponse> {
     const { queues, view, catchUp } = this.#broker
     const queueId = optionsQueueOf(id)
     const isSame = (one: ResultHold): boolean => one.topicId === hold?.topicId && one.group === hold.group && one.delayMs === hold.delayMs
@@ -149,7 +140,7 @@ export class ResultHolds {
     return heldMs
   }
 
-  #send(request: HoldRequest): Promise<{ readonly holds: ResultHold[] }> {
-    return atOptionsCoordinator(this.#broker, request, { local: () => this.change(request), remote: (node) => node.holdResults(request) })
+  #send(request: HoldResultsRequest): Promise<Sent<HoldResultsResponse>> {
+    return callCoordinator(this.#broker, optionsQueueOf(request), 'QueueCoordinator/HoldResults', request)
   }
 }

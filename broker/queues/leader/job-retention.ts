@@ -1,12 +1,6 @@
 /** Finds the offset below which all records of a partition are older than `jobs.retention.ms`. Runs on the partition leader. */
+import type { JobCutoff } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { Partition } from '../../partitions/partition.ts'
-
-/** In the log of `leaderEpoch`, all records below `offset` are older than `retentionMs`. */
-export interface JobCutoff {
-  readonly offset: number
-  readonly leaderEpoch: number
-  readonly retentionMs: number
-}
 
 export class JobCutoffs {
   /** The last result, with the timestamp of the record at its offset if there was one. It saves an idle partition from reading its log. */

@@ -3,15 +3,16 @@
  * duplicates among them. If that is not possible yet, it cuts the scan short, so that settlements and earlier jobs are not delayed.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { ClaimIdsRequest, ClaimIdsResponse } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import { DESCRIBED_JOBS_MAX } from '../../../protocol/jobs/job-results.ts'
 import type { Clock, Log } from '../../../runtime/runtime.ts'
 import type { ClusterTime } from '../../membership/cluster-time.ts'
 import type { Access } from '../../access/access.ts'
+import type { Sent } from '../../records/method.ts'
 import type { ScannedJob, ScannedRange } from '../state/intake.ts'
 import type { Scan } from './job-reader.ts'
 import type { JobRequest } from './job-request.ts'
 import type { QueueStatus } from '../state/round.ts'
-import type { ClaimResult } from '../deduplication/claim-table.ts'
 
 /** How soon a scan that was cut short is repeated. */
 const STALL_MS = 250
@@ -21,16 +22,12 @@ const AHEAD_RECORDS_MAX = 1000
 
 const DENIED = 'a worker may not read one of its dependencies'
 
-export interface ClaimCall {
-  readonly leaderEpoch: number
-  readonly claims: Buffer
-  readonly forgetFrom?: number | undefined
-}
+export type ClaimCall = Pick<ClaimIdsRequest, 'leaderEpoch' | 'claims' | 'forgetFrom'>
 
 export interface LeaderOptionsParts {
   readonly name: { readonly topic: string; readonly group: string }
   readonly time: Pick<ClusterTime, 'now'>
-  readonly claim: (call: ClaimCall) => Promise<ClaimResult>
+  readonly claim: (call: ClaimCall) => Promise<Sent<ClaimIdsResponse>>
   /** Returns those of the offsets whose jobs have finished. */
   readonly finishedAmong: (offsets: readonly number[]) => Promise<readonly number[]>
 }
@@ -142,7 +139,7 @@ export class LeaderOptions {
     }
   }
 
-  async #claim(claims: readonly Buffer[]): Promise<ClaimResult> {
+  async #claim(claims: readonly Buffer[]): Promise<Sent<ClaimIdsResponse>> {
     const epoch = this.#epoch as Epoch
     const result = await this.#parts.claim({ leaderEpoch: epoch.leaderEpoch, forgetFrom: epoch.forgetFrom, claims: Buffer.concat(claims) })
     epoch.forgetFrom = undefined

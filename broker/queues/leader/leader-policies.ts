@@ -155,7 +155,7 @@ export class LeaderPolicies {
     const proposed = calls.find(conflicts)?.request.policy?.filter
     if (proposed !== undefined || this.#filter === undefined) {
       const mayPropose = proposed !== undefined && this.filter === undefined && (await this.#shared.isNew())
-      const { filter, pausedMs } = await this.#shared.call({ initialFilter: mayPropose ? proposed : undefined })
+      const { filter, pausedMs } = await this.#shared.call({ initialFilter: mayPropose ? { conditions: proposed } : undefined })
       this.#pauseEndMs = pausedMs === undefined ? undefined : this.#clock.monotonic() + pausedMs
       this.#filter = this.#createFilter(filter)
     }

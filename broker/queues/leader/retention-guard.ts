@@ -4,12 +4,13 @@
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { PinRecordsRequest } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
+import type { RefreshQueueRequest, ReportRetentionRequest } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import { gapAt } from '../../../protocol/records/offset-gaps.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { PartitionRegistry } from '../../partitions/partition-registry.ts'
 import { unheldOffset } from '../../partitions/unheld-offset.ts'
-import type { RetentionReport } from '../coordinator/coordinator.ts'
+import type { QueueId } from '../state/queue-state.ts'
 import { JobCutoffs } from './job-retention.ts'
 import { listQueues } from '../list-queues.ts'
 import type { ResultHolds } from '../dependencies/result-holds.ts'
@@ -19,7 +20,11 @@ import { RetentionPins } from '../retries/retention-pins.ts'
 import { type PartitionSummary, unstartedPartitions, unstartedSqsQueues } from '../unstarted.ts'
 import { retentionRiskMessage } from '../warnings.ts'
 
-export type RetentionGuardDeps = SharedCallDeps & Pick<NodeServices, 'config' | 'time'> & { readonly partitions: PartitionRegistry }
+export type RetentionGuardDeps = SharedCallDeps &
+  Pick<NodeServices, 'config' | 'time'> & {
+    readonly partitions: PartitionRegistry
+    readonly queues: { refresh(request: RefreshQueueRequest): unknown }
+  }
 
 /** A job counts as at risk of deletion once its record has reached this fraction of the topic's time or size retention limit. */
 const RISK_SHARE = 0.75
@@ -106,7 +111,7 @@ export class RetentionGuard {
         jobCutoff,
         createAtOffset: queue.unstarted && origins[queue.unstarted],
       })
-      if (partition.isLeader) this.#broker.queues.refresh(partition.topic, queue, false)
+      if (partition.isLeader) this.#broker.queues.refresh({ ...queue, topic: partition.topic })
     })
     await Promise.all(reports)
   }
@@ -172,14 +177,10 @@ export class RetentionGuard {
    * Sends the result of a retention check to the queue's coordinator. Returns false on failure, in which case the next check repeats the
    * report.
    */
-  async #report({ group, topicId, partition }: PartitionSummary, report: RetentionReport): Promise<boolean> {
-    const { queues } = this.#broker
+  async #report({ group, topicId, partition }: PartitionSummary, report: Omit<ReportRetentionRequest, keyof QueueId>): Promise<boolean> {
     const queueId = { group, topicId, partition }
     try {
-      await callCoordinator(this.#broker, queueId, {
-        local: () => queues.coordinator.reportRetention(queueId, report),
-        remote: (node) => node.reportRetention(queueId, report),
-      })
+      await callCoordinator(this.#broker, queueId, 'QueueCoordinator/ReportRetention', { ...queueId, ...report })
       return true
     } catch {
       return false

@@ -4,10 +4,10 @@
  * The partitions of a queue have different coordinators. The shared state is therefore stored like the progress of one more partition,
  * `SHARED_PARTITION`, and the partition leaders call the coordinator of that.
  */
-import type { JobStarts } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
+import type { ChangeSharedQueueRequest, ChangeSharedQueueResponse } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
+import type { Sent } from '../../records/method.ts'
 import { progressAt } from '../state/progress.ts'
 import type { QueueRecord, QueueState, SharedState } from '../state/queue-state.ts'
-import type { PermitRequest, PermitResponse } from './concurrency/permit-pool.ts'
 import type { RateTurns } from './rate-turns.ts'
 
 export const SHARED_PARTITION = -1
@@ -18,28 +18,10 @@ export interface SharedId {
   readonly topicId: string
 }
 
-/** A request without fields only reads the filter and the pause. */
-export interface SharedRequest {
-  /** Sets the filter, unless the queue has one. */
-  readonly initialFilter?: readonly string[] | undefined
-  /** Replaces the filter. An empty list removes it. */
-  readonly filter?: readonly string[] | undefined
-  /** Reserves the next time slot for `count` job starts, `intervalMs` apart, if it is the partition's turn. */
-  readonly starts?: JobStarts | undefined
-  /** Pauses the queue for at least this long. 0 ends the pause. */
-  readonly pauseMs?: number | undefined
-  /** Acquires or returns permits. It cannot be combined with other fields. */
-  readonly permits?: PermitRequest | undefined
-}
+/** A request without fields only reads the filter and the pause. `permits` cannot be combined with other fields. */
+export type SharedRequest = Partial<Sent<Omit<ChangeSharedQueueRequest, keyof SharedId>>>
 
-export interface SharedResponse {
-  readonly filter: readonly string[]
-  /** Time until the reserved slot begins. If negative, no slot was reserved, and the caller should repeat the request after `-waitMs`. */
-  readonly waitMs: number
-  /** The rest of the queue's pause. Undefined if it is not paused. */
-  readonly pausedMs?: number | undefined
-  readonly permits?: PermitResponse | undefined
-}
+export type SharedResponse = Sent<ChangeSharedQueueResponse>
 
 const EMPTY: SharedState = { filter: [], nextStartMs: 0, intervalMs: 0, holdings: [] }
 
@@ -53,7 +35,7 @@ export function decideShared(
   let shared = withPause(before, pauseMs, nowMs)
   let waitMs = 0
   const newFilter = filter ?? (before.filter.length === 0 ? initialFilter : undefined)
-  if (newFilter !== undefined) shared = { ...shared, filter: newFilter }
+  if (newFilter !== undefined) shared = { ...shared, filter: newFilter.conditions }
   if (starts?.count === 0) turns.withdraw(starts)
   else if (starts !== undefined) {
     const { count, intervalMs } = starts
@@ -71,7 +53,7 @@ export function decideShared(
   }
   const isEmpty = shared.filter.length === 0 && shared.intervalMs === 0 && shared.holdings.length === 0 && shared.pause === undefined
   const isSame = shared === before || (isEmpty && state.isGone)
-  const response = { filter: shared.filter, waitMs, pausedMs: shared.pause && shared.pause.untilMs - nowMs }
+  const response = { filter: shared.filter, waitMs, pausedMs: shared.pause && shared.pause.untilMs - nowMs, permits: undefined }
   return { records: isSame ? [] : [sharedRecord(state, isEmpty ? null : shared)], response }
 }
 

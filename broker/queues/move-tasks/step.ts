@@ -13,7 +13,7 @@ import { currentTopic } from '../../records/current-topic.ts'
 import { nodeContext } from '../../records/node-context.ts'
 import { LetterQueue, queueIdOf, resolvedBy } from '../dead-letters/letter-queue.ts'
 import { inPartition, type Letter } from '../dead-letters/page.ts'
-import { DeadLetterPages, type PagesDeps } from '../dead-letters/pages.ts'
+import type { PagesDeps } from '../dead-letters/pages.ts'
 import { planRedrive } from '../dead-letters/plan.ts'
 import { Redrive } from '../dead-letters/redrive.ts'
 import { workPermissions } from '../operations/queues.ts'
@@ -33,7 +33,7 @@ export async function moveMessages(broker: StepDeps, { topic, topicId, task }: M
   await broker.catchUp.requireSync()
   const [deadTopic, group] = [currentTopic(broker.view.image, { name: topic, topicId }), sqsGroupOf(topic)]
   const name = { topic, group, deadTopic, targetGroup: group, partition: task.partition }
-  return DeadLetterPages.of(broker).runSerially(queueKey(queueIdOf(name)), async () =>
+  return broker.deadLetters.runSerially(queueKey(queueIdOf(name)), async () =>
     new Step(broker, await LetterQueue.open(broker, name), task).run(),
   )
 }
@@ -50,13 +50,13 @@ class Step {
     this.#broker = broker
     this.#queue = queue
     this.#task = task
-    this.#redrive = new Redrive(DeadLetterPages.of(broker), queue)
+    this.#redrive = new Redrive(broker.deadLetters, queue)
     this.#context = nodeContext(broker, 'message move tasks', { access: accessOfOwner(broker.guard, task) })
   }
 
   async run(): Promise<MoveMessagesResponse> {
     const [queue, task] = [this.#queue, this.#task]
-    await DeadLetterPages.of(this.#broker).recover(queue)
+    await this.#broker.deadLetters.recover(queue)
     const movedCount = (): number => resolvedBy(queue.journal, stepIdOf(task))
     try {
       // A repeated step only reports what its earlier attempt has moved.
@@ -98,7 +98,7 @@ class Step {
       this.#failure = `AWS.SimpleQueueService.NonExistentQueue: no queue named ${name}`
       return undefined
     }
-    const { batches, skipped, cutOffset } = await planRedrive(DeadLetterPages.of(this.#broker), destination, {
+    const { batches, skipped, cutOffset } = await planRedrive(this.#broker.deadLetters, destination, {
       letters: letters.map((letter) => inPartition(letter, letter.origin.partition % destination.partitions.length)),
       limit: batchRecordsMax(destination.config.backlogMaxRecords),
       isLeased: () => false,

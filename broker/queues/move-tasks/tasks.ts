@@ -1,6 +1,5 @@
 /** Starts, cancels, lists and runs message move tasks. All of that happens on the coordinator of partition 0 of the dead-letter queue. */
 import type {
-  MoveMessagesRequest,
   MoveMessagesResponse,
   MoveTask,
   UpdateMoveTasksRequest,
@@ -9,17 +8,13 @@ import type {
 import { sqsGroupOf } from '../../../protocol/jobs/queue-rules.ts'
 import type { FailingTasks } from '../../limits/failing-tasks.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
-import { type Router, THIS_NODE } from '../../records/router.ts'
+import type { Sent } from '../../records/method.ts'
+import { callCoordinator } from '../coordinator/coordinator-client.ts'
 import type { QueueRecord, QueueState } from '../state/queue-state.ts'
-import { moveMessages, type StepDeps } from './step.ts'
+import type { StepDeps } from './step.ts'
 import { activeTaskOf, storeTask, tasksOf } from './task-state.ts'
 
-export type MoveTasksDeps = { readonly router: Router<RemoteMoveTasks>; readonly failingTasks: FailingTasks } & StepDeps
-
-export interface RemoteMoveTasks {
-  updateMoveTasks(request: UpdateMoveTasksRequest): Promise<UpdateMoveTasksResponse>
-  moveMessages(request: MoveMessagesRequest): Promise<MoveMessagesResponse>
-}
+export type MoveTasksDeps = { readonly failingTasks: FailingTasks } & StepDeps
 
 const TIMEOUT_MS = 20_000
 
@@ -40,16 +35,10 @@ export class MoveTasks {
   }
 
   /** Sends the request to the coordinator. The caller must have authorized it. */
-  async update(request: UpdateMoveTasksRequest): Promise<UpdateMoveTasksResponse> {
-    const { router, queues } = this.#broker
-    const coordinator = await queues.coordinatorOf({ group: sqsGroupOf(request.topic), topicId: request.topicId, partition: 0 })
-    return router.toLeader(THIS_NODE, coordinator, {
-      kind: 'idempotent',
-      timeoutMs: TIMEOUT_MS,
-      retryMs: router.failoverMs,
-      local: () => this.updateLocally(request),
-      remote: (node) => node.updateMoveTasks(request),
-    })
+  update(request: UpdateMoveTasksRequest): Promise<Sent<UpdateMoveTasksResponse>> {
+    const queueId = { group: sqsGroupOf(request.topic), topicId: request.topicId, partition: 0 }
+    const options = { timeoutMs: TIMEOUT_MS, retryMs: this.#broker.router.failoverMs }
+    return callCoordinator(this.#broker, queueId, 'Redrive/UpdateMoveTasks', request, options)
   }
 
   updateLocally(request: UpdateMoveTasksRequest): Promise<UpdateMoveTasksResponse> {
@@ -84,16 +73,12 @@ export class MoveTasks {
 
   /** Resolves with the interval between the start of this step and the next. */
   async #step(topic: string, { queueId }: QueueState): Promise<number> {
-    const { router, queues } = this.#broker
+    const { queues } = this.#broker
     const task = await queues.coordinator.inspect(queueId, ({ state }) => activeTaskOf(state))
     if (task === undefined) return 0
     const request = { topic, topicId: queueId.topicId, task }
-    const step = await router.toLeader(THIS_NODE, await queues.coordinatorOf({ ...queueId, partition: task.partition }), {
-      kind: 'idempotent',
-      timeoutMs: TIMEOUT_MS,
-      local: () => moveMessages(this.#broker, request),
-      remote: (node) => node.moveMessages(request),
-    })
+    const reached = { ...queueId, partition: task.partition }
+    const step = await callCoordinator(this.#broker, reached, 'Redrive/MoveMessages', request, { timeoutMs: TIMEOUT_MS })
     if (task.status === 'RUNNING' && step.count === 0 && step.nextOffset === task.offset && !step.isFatal) return RETRY_MS
     await queues.coordinator.change(topic, queueId, (state) => {
       const current = activeTaskOf(state)

@@ -3,33 +3,21 @@
  * operation is retried for as long as a failover takes.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { PeekJobsRequest } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { findOffsets, type ListOffsetsPartition, type ListOffsetsResult } from '../../records/operations/logs.ts'
-import type { Router } from '../../records/router.ts'
 import type { JobResponse } from '../leader/job-request.ts'
-import type { Queues } from '../queues.ts'
 import type { DescribeQueuesDeps } from './describe-queues.ts'
-import type { PeekFilter } from '../coordinator/coordinator.ts'
 import { type PeekedJob, peekJobs } from './describe-queues.ts'
+import { describePermissions } from './job-status.ts'
 import type { JobsDeps } from './jobs.ts'
 import { releaseJobs, routeWork } from './jobs.ts'
 import { type PartitionWorkRequest, workPermissions } from './queues.ts'
+import { decodePeekedJobs } from './work-codec.ts'
 
-export type AtLeaderDeps = { readonly queues: Queues; readonly router: Router<RemotePeek> } & DescribeQueuesDeps & JobsDeps
-
-export interface PeekRequest extends PeekFilter {
-  readonly group: string
-  readonly topic: string
-  readonly partition: number
-  readonly maxJobs: number
-}
-
-/** Reads jobs from a partition leader on another node without leasing them. */
-export interface RemotePeek {
-  peekJobs(request: PeekRequest): Promise<readonly PeekedJob[]>
-}
+export type AtLeaderDeps = DescribeQueuesDeps & JobsDeps
 
 /** Timeout of one attempt on another node. */
 const TIMEOUT_MS = 10_000
@@ -37,11 +25,12 @@ const TIMEOUT_MS = 10_000
 /** A long poll that returns no jobs in less than this time was ended deliberately by the leader, and is not repeated. */
 const WAITED_MIN_MS = 1000
 
-export async function peekJobsAtLeader(context: RequestContext, broker: AtLeaderDeps, request: PeekRequest): Promise<readonly PeekedJob[]> {
-  const permissions: readonly Permission[] = [
-    ['describe', 'group', request.group],
-    ['read', 'topic', request.topic],
-  ]
+export async function peekJobsAtLeader(
+  context: RequestContext,
+  broker: AtLeaderDeps,
+  request: PeekJobsRequest,
+): Promise<readonly PeekedJob[]> {
+  const permissions = describePermissions(request)
   await prepareQueueCall(context, broker, request.topic, permissions)
   return broker.router.toLeader<readonly PeekedJob[]>(context, request, {
     kind: 'read',
@@ -49,7 +38,7 @@ export async function peekJobsAtLeader(context: RequestContext, broker: AtLeader
     timeoutMs: TIMEOUT_MS,
     retryMs: broker.router.failoverMs,
     local: () => peekJobs(context, broker, request),
-    remote: (node) => node.peekJobs(request),
+    remote: (node) => node.call('Queues/PeekJobs', request).then(decodePeekedJobs),
   })
 }
 
@@ -143,8 +132,8 @@ function failedLookup({ topic, partition }: ListOffsetsPartition, error: Tidemar
 }
 
 /**
- * Authorizes the caller, and then loads the topic's metadata and the queue subsystem. Authorization comes first, so that an error does not
- * reveal whether the topic exists.
+ * Authorizes the caller, and then loads the topic's metadata. Authorization comes first, so that an error does not reveal
+ * whether the topic exists.
  */
 async function prepareQueueCall(
   { access }: RequestContext,

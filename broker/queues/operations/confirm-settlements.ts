@@ -18,7 +18,7 @@ export async function confirmSettlements(
 ): Promise<SettleResult> {
   const offsets = result.lost.filter(({ outcome }) => outcome.kind === 'done').map(({ offset }) => offset)
   if (!result.isIndeterminate || offsets.length === 0) return result
-  const request = { topic, group, partition, offsets, maxWaitMs: 0, finishedOnly: false, omitsResults: true }
+  const request = { topic, group, partition, offsets, byId: undefined, maxWaitMs: 0, finishedOnly: false, omitsResults: true }
   const jobs = await describeJobs(nodeContext(broker, purpose, { signal }), broker, request)
   const completed = new Set(jobs.filter(({ state }) => state === 'completed' || state === 'finished').map(({ offset }) => offset))
   return { ...result, lost: result.lost.filter(({ offset }) => !completed.has(offset)), isIndeterminate: false }

@@ -1,6 +1,11 @@
 /** Lists, redrives and drops dead letters, one page per request. Each page runs on the coordinator of its dead-letter partition. */
 import type { MetadataImage, TopicMetadata } from '../../../controller/metadata/image.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
+import type {
+  DropDeadLettersRequest,
+  ListDeadLettersRequest,
+  RedriveDeadLettersRequest,
+} from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import { type Cursor, decodeCursor, encodeCursor } from '../../../protocol/jobs/dead-letter-cursor.ts'
 import { targetGroupOf } from '../../../protocol/jobs/dead-letter-targets.ts'
 import { deadLetterTopic, deadLetterTopics } from '../../../protocol/jobs/dead-letters.ts'
@@ -11,18 +16,10 @@ import { type Access, authorize, type Permission } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkIndirect } from '../../access/topic-visibility.ts'
 import { checkLength, invalidRequest } from '../../limits/request-checks.ts'
-import type { Router } from '../../records/router.ts'
+import { callCoordinator } from '../coordinator/coordinator-client.ts'
 import { type LetterQueueName, queueIdOf } from '../dead-letters/letter-queue.ts'
 import { EMPTY_PAGE, type Page, type PageRequest } from '../dead-letters/page.ts'
 import type { PagesDeps } from '../dead-letters/pages.ts'
-import { DeadLetterPages } from '../dead-letters/pages.ts'
-
-export type DeadLetterOperationDeps = { readonly router: Router<RemoteDeadLetters> } & PagesDeps
-
-/** The dead-letter operations of another node. */
-export interface RemoteDeadLetters {
-  deadLetterPage(request: PageRequest): Promise<Page>
-}
 
 type DeadTopic = TopicMetadata & Pick<LetterQueueName, 'targetGroup'>
 
@@ -31,9 +28,27 @@ const TIMEOUT_MS = 20_000
 
 const REQUEST_ID_LENGTH_MAX = 64
 
-export async function deadLetterPage(context: RequestContext, broker: DeadLetterOperationDeps, given: PageRequest): Promise<Page> {
+const METHODS = {
+  list: 'DeadLetters/ListDeadLetters',
+  redrive: 'DeadLetters/RedriveDeadLetters',
+  drop: 'DeadLetters/DropDeadLetters',
+} as const
+
+export function listDeadLetters(context: RequestContext, broker: PagesDeps, request: ListDeadLettersRequest): Promise<Page> {
+  return deadLetterPage(context, broker, { ...request, action: 'list', dryRun: true, includeLetters: !request.countOnly, requestId: '' })
+}
+
+export function redriveDeadLetters(context: RequestContext, broker: PagesDeps, request: RedriveDeadLettersRequest): Promise<Page> {
+  return deadLetterPage(context, broker, { ...request, action: 'redrive' })
+}
+
+export function dropDeadLetters(context: RequestContext, broker: PagesDeps, request: DropDeadLettersRequest): Promise<Page> {
+  return deadLetterPage(context, broker, { ...request, action: 'drop' })
+}
+
+async function deadLetterPage(context: RequestContext, broker: PagesDeps, given: PageRequest): Promise<Page> {
   broker.checkServing()
-  const { topic, group, isDryRun } = given
+  const { topic, group, dryRun } = given
   const onQueue = queuePermissions(given)
   authorize(context.access, onQueue)
   validate(given)
@@ -52,25 +67,26 @@ export async function deadLetterPage(context: RequestContext, broker: DeadLetter
   // Generate an idempotency key if the client sent none, because the router may retry the request too.
   const requestId = given.requestId || broker.runtime.random.bytes(12).toString('base64url')
   const request = { ...given, pageToken: encodeCursor(cursor), requestId }
-  return broker.router.toLeader(context, await broker.queues.coordinatorOf(queueIdOf(name)), {
-    kind: isDryRun ? 'read' : 'idempotent',
+  const response = await callCoordinator(broker, queueIdOf(name), METHODS[given.action], request, {
+    caller: context,
+    kind: dryRun ? 'read' : 'idempotent',
     permissions,
     timeoutMs: TIMEOUT_MS,
     retryMs: broker.router.failoverMs,
     local: async () => {
-      const { upTo, endOffset, ...page } = await DeadLetterPages.of(broker).run(context, name, cursor, request)
+      const { upTo, endOffset, ...page } = await broker.deadLetters.run(context, name, cursor, request)
       const next = upTo < endOffset ? { ...cursor, offset: upTo, endOffset, stopOffset: undefined } : nextPartition(deadTopics, cursor)
       const samePageToken = encodeCursor({ ...cursor, endOffset, stopOffset: upTo })
       return { ...page, nextPageToken: next === undefined ? '' : encodeCursor(next), samePageToken }
     },
-    remote: (node) => node.deadLetterPage(request),
   })
+  return { ...EMPTY_PAGE, ...response }
 }
 
 /** The permissions that the request needs in addition to `read` on the dead-letter topic. */
-function queuePermissions({ action, topic, group, isDryRun }: PageRequest): Permission[] {
+function queuePermissions({ action, topic, group, dryRun }: PageRequest): Permission[] {
   const onGroup: Permission = [action === 'list' ? 'describe' : 'read', 'group', group]
-  return action === 'redrive' && !isDryRun ? [onGroup, ['write', 'topic', topic]] : [onGroup]
+  return action === 'redrive' && !dryRun ? [onGroup, ['write', 'topic', topic]] : [onGroup]
 }
 
 /** Checks and returns the permissions on all of the queue's dead-letter topics. Omitting a topic instead would hide its letters. */
@@ -89,12 +105,12 @@ function authorizeDeadTopics(access: Access, { action, topic, group }: PageReque
   return permissions
 }
 
-function validate({ topic, group, requestId, isDryRun, detail }: PageRequest): void {
+function validate({ topic, group, requestId, dryRun, includeLetters }: PageRequest): void {
   validateTopicName(topic)
   validateGroupId(group)
   if (isInternalTopic(topic)) throw invalidRequest(`topic ${topic} is internal and has no dead letters`)
   checkLength('request_id', requestId, REQUEST_ID_LENGTH_MAX)
-  if (!isDryRun && detail !== 'none') throw invalidRequest('include_letters requires dry_run')
+  if (!dryRun && includeLetters) throw invalidRequest('include_letters requires dry_run')
 }
 
 /**
@@ -102,7 +118,7 @@ function validate({ topic, group, requestId, isDryRun, detail }: PageRequest): v
  * created.
  */
 async function findDeadTopics(
-  { view, catchUp }: DeadLetterOperationDeps,
+  { view, catchUp }: PagesDeps,
   { topic, group }: PageRequest,
   start: Cursor | undefined,
 ): Promise<DeadTopic[]> {

@@ -1,6 +1,13 @@
 /**
  * Describes and peeks at queues, combining the state from the coordinators with the offsets and records from the partition leaders.
  */
+import type { KeptJob } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
+import type {
+  DescribeQueuesRequest,
+  PeekJobsRequest,
+  QueueDescription as QueueDescriptionMessage,
+} from '../../../protocol/gen/tidemark/v1/queues.ts'
+import { toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { isForOtherGroup } from '../../../protocol/jobs/dead-letters.ts'
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -13,14 +20,15 @@ import { invalidRequest } from '../../limits/request-checks.ts'
 import { DecodingFilter, type DecodingFilterDeps } from '../../records/decoding-filter.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import { countRecords, lookUpPositions } from '../../records/log-positions.ts'
-import type { PeekFilter, TrackedJob } from '../coordinator/coordinator.ts'
+import type { Sent } from '../../records/method.ts'
+import { callCoordinator } from '../coordinator/coordinator-client.ts'
 import type { ListQueuesDeps } from '../list-queues.ts'
 import { listQueues, queueIdsOf } from '../list-queues.ts'
 import { type FilteredScan, scanFiltered } from '../leader/filtered-scan.ts'
 import { callShared } from '../coordinator/shared-calls.ts'
-import type { QueueSummary } from '../coordinator/queue-summary.ts'
 import type { Queues } from '../queues.ts'
 import { RecordReader } from '../leader/record-reader.ts'
+import type { QueueTotals } from '../state/queue-state.ts'
 import { type PartitionSummary, unstartedPartitions } from '../unstarted.ts'
 
 export type DescribeQueuesDeps = { readonly queues: Queues } & Pick<AccessServices, 'quotas' | 'readMemory' | 'runtime' | 'time' | 'view'> &
@@ -36,29 +44,8 @@ const PEEKED_MAX = 1000
 /** Maximum size of the peeked records. Fits into the default message limit of gRPC clients. */
 const PEEKED_BYTES = 3 * 1024 * 1024
 
-export interface QueueDescription extends Pick<QueueSummary, 'totals' | 'warnings'> {
-  readonly group: string
-  readonly topic: string
-  readonly partition: number
-  /**
-   * The error, if the offset lookup on the partition leader failed. `ready` then counts only the records that the queue has already
-   * scanned.
-   */
-  readonly error: TidemarkError | undefined
-  readonly ready: number
-  /** The conditions of the queue's filter. Empty if it has none. */
-  readonly filter: readonly string[]
-  /** The part of `ready` that has not been tested against the filter yet. 0 without a filter. */
-  readonly unchecked: number
-  /** The part of `ready` that is waiting for dependencies. */
-  readonly blocked: number
-  readonly delayed: number
-  readonly leased: number
-  readonly dead: number
-  readonly startOffset: number
-  /** The age of the oldest unfinished job, or 0 if there is none. */
-  readonly oldestAgeMs: number
-  readonly isPaused: boolean
+/** If the offset lookup on the partition leader has failed, `error` is set and `ready` counts only the records that the queue has scanned. */
+export interface QueueDescription extends Sent<QueueDescriptionMessage>, QueueTotals {
   /** Whether any worker has requested jobs from this partition yet. */
   readonly isStarted: boolean
 }
@@ -70,7 +57,7 @@ export interface QueueDescription extends Pick<QueueSummary, 'totals' | 'warning
 export async function describeQueues(
   { access }: RequestContext,
   broker: DescribeQueuesDeps,
-  { group, topic }: { readonly group: string; readonly topic: string },
+  { group, topic }: DescribeQueuesRequest,
 ): Promise<QueueDescription[]> {
   broker.checkServing()
   if (group !== '') access.check('describe', 'group', group)
@@ -81,7 +68,7 @@ export async function describeQueues(
   const metadata = broker.view.image.topics.get(topic)
   if (topic !== '' && metadata === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
   const knownQueues = metadata === undefined || group === '' ? undefined : queueIdsOf(group, metadata)
-  const found = await listQueues(broker, { group: group || undefined, topicId: metadata?.topicId, knownQueues }, TIMEOUT_MS)
+  const found = await listQueues(broker, { group, topicId: metadata?.topicId ?? '', knownQueues }, TIMEOUT_MS)
   const allowed = [...found, ...unstartedPartitions(broker.view.image, found)].filter((queue) =>
     access.allows('describe', 'group', queue.group),
   )
@@ -108,37 +95,24 @@ export async function describe(broker: DescribeQueuesDeps, queues: readonly Part
     named.map(({ topic, partition, nextOffset }, at) => ({ topic, partition, from: nextOffset, end: positions[at] })),
   )
   const nowMs = broker.time.atMost()
-  return named.map(
-    ({ group, topic, partition, ready, blocked = 0, delayed, leased, dead, startOffset, totals, warnings, unstarted, filter = [] }, at) => {
-      const position = positions[at]
-      const { paused: isPaused } = groupConfigOf(broker.view.image, group)
-      const known = {
-        group,
-        topic,
-        partition,
-        blocked,
-        delayed,
-        leased,
-        dead,
-        startOffset,
-        isPaused,
-        totals,
-        warnings,
-        filter,
-        unchecked: 0,
-        isStarted: unstarted === undefined,
-      }
-      if (position === undefined || TidemarkError.is(position)) return { ...known, ready, error: position, oldestAgeMs: 0 }
-      const newCount = Math.max(0, (newCounts[at] as number) - (named[at]?.finishedAhead ?? 0))
-      const oldestAgeMs = position.found === undefined ? 0 : Math.max(0, nowMs - position.found.timestampMs)
-      const firstOffset = known.isStarted ? startOffset : position.logStartOffset
-      const unchecked = filter.length > 0 ? newCount : 0
-      return { ...known, startOffset: firstOffset, ready: ready + newCount, unchecked, error: position.archiveError, oldestAgeMs }
-    },
-  )
+  return named.map(({ totals, unstarted, blocked = 0, filter = [], finishedAhead = 0, ...queue }, at) => {
+    const position = positions[at]
+    const { paused } = groupConfigOf(broker.view.image, queue.group)
+    const known = { ...queue, ...totals, blocked, filter, paused, unchecked: 0, isStarted: unstarted === undefined }
+    if (position === undefined || TidemarkError.is(position)) return { ...known, error: toErrorDetail(position), oldestAgeMs: 0 }
+    const newCount = Math.max(0, (newCounts[at] as number) - finishedAhead)
+    return {
+      ...known,
+      startOffset: known.isStarted ? queue.startOffset : position.logStartOffset,
+      ready: queue.ready + newCount,
+      unchecked: filter.length > 0 ? newCount : 0,
+      error: toErrorDetail(position.archiveError),
+      oldestAgeMs: position.found === undefined ? 0 : Math.max(0, nowMs - position.found.timestampMs),
+    }
+  })
 }
 
-export interface PeekedJob extends TrackedJob {
+export interface PeekedJob extends Readonly<KeptJob> {
   readonly record: RecordView
 }
 
@@ -146,11 +120,7 @@ export interface PeekedJob extends TrackedJob {
  * Returns the oldest unfinished jobs of a queue with their records, without leasing them. Must run on the partition leader, which has the
  * records.
  */
-export async function peekJobs(
-  context: RequestContext,
-  broker: DescribeQueuesDeps,
-  request: { readonly group: string; readonly topic: string; readonly partition: number; readonly maxJobs: number } & PeekFilter,
-): Promise<PeekedJob[]> {
+export async function peekJobs(context: RequestContext, broker: DescribeQueuesDeps, request: PeekJobsRequest): Promise<PeekedJob[]> {
   broker.checkServing()
   const { group, topic, fromOffset, state } = request
   const { access } = context
@@ -168,13 +138,9 @@ export async function peekJobs(
   const bytesMax = Math.min(PEEKED_BYTES, broker.quotas.readableBytes(context))
   const queueId = { group, topicId: partition.topicId, partition: request.partition }
   const max = Math.min(request.maxJobs || 10, PEEKED_MAX)
-  const { jobs, nextOffset } = await broker.router.toLeader({ access }, await broker.queues.coordinatorOf(queueId), {
-    kind: 'read',
-    permissions: [['read', 'topic', topic]],
-    timeoutMs: TIMEOUT_MS,
-    local: () => broker.queues.coordinator.peek(queueId, max, { fromOffset, state }),
-    remote: (node) => node.peekQueue(queueId, max, { fromOffset, state }),
-  })
+  const peek = { ...queueId, maxJobs: max, fromOffset, state }
+  const options = { caller: { access }, permissions: [['read', 'topic', topic]] } as const
+  const { jobs, nextOffset } = await callCoordinator(broker, queueId, 'QueueCoordinator/Peek', peek, options)
   const stored = jobs.filter(({ offset }) => offset < partition.stableOffset)
   // Either a newer leader has scanned the other jobs, or their records were lost.
   if (stored.length < jobs.length) {
@@ -230,7 +196,7 @@ async function readUnscanned(
  * Reads the records of the coordinator's jobs, followed by the records that the queue has not scanned. Stops early if the read memory
  * budget is exhausted.
  */
-async function readJobs(reader: RecordReader, jobs: readonly TrackedJob[], unscanned: ReadAhead, max: number): Promise<PeekedJob[]> {
+async function readJobs(reader: RecordReader, jobs: readonly KeptJob[], unscanned: ReadAhead, max: number): Promise<PeekedJob[]> {
   const offsets = jobs.map(({ offset }) => offset).sort((a, b) => a - b)
   const { records, upTo } = await reader.at(offsets, PEEKED_BYTES, true)
   const known = jobs.flatMap((job) => {

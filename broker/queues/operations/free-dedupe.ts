@@ -40,7 +40,7 @@ export async function freePurged(broker: FreeDedupeDeps, queue: QueuePartition):
 async function freeClaims(
   { queues, router }: FreeDedupeDeps,
   place: QueuePlace,
-  select: (offsets: number[]) => Promise<number[]>,
+  select: (offsets: readonly number[]) => Promise<number[]>,
 ): Promise<void> {
   const step = async (fromSlot: number): Promise<number | undefined> => {
     const listed = await queues.deduplicator.sendFree({ ...requestFor(place), fromSlot })

@@ -3,6 +3,7 @@
  * queue that the caller may not read.
  */
 import type { TidemarkError } from '../../../protocol/errors.ts'
+import type { PrepareJobsRequest } from '../../../protocol/gen/tidemark/v1/jobs.ts'
 import { DELAY_MAX_MS } from '../../../protocol/records/delays.ts'
 import { DEPENDENCIES_MAX, validJobHeaders } from '../../../protocol/jobs/job-headers.ts'
 import { isDelayedToken, parseJobId, partitionOfId, queueOfId, timeOfToken } from '../../../protocol/jobs/job-ids.ts'
@@ -20,15 +21,6 @@ import { placeOf, type QueuePlace } from '../status/job-queries.ts'
 import { hasEnded, type JobStatus } from '../status/job-status.ts'
 
 export type JobDependencyDeps = TokenSearchDeps & { readonly queues: Queues }
-
-/** See `jobs.proto`. */
-export interface PrepareJobsRequest {
-  readonly topic: string
-  readonly group: string
-  readonly dependencies: readonly string[]
-  readonly unwritten: readonly string[]
-  readonly delayMs: number
-}
 
 const CONCURRENT_LOOKUPS = 16
 

@@ -6,9 +6,8 @@ import { type Access, authorize, type Permission } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkCount, invalidRequest } from '../../limits/request-checks.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
-import { LONG_POLL_GRACE_MS, type Router } from '../../records/router.ts'
+import { LONG_POLL_GRACE_MS } from '../../records/router.ts'
 import { mayReadQueue } from '../leader/leader-options.ts'
-import type { Queues } from '../queues.ts'
 import {
   type CancelJobRequest,
   checkNotDeleted,
@@ -16,20 +15,16 @@ import {
   type OneJobRequest,
   placeOf,
   type QueuePartition,
-  type RemoteJobStatus,
 } from '../status/job-queries.ts'
 import { hasEnded, type JobStatus } from '../status/job-status.ts'
+import { cancelJobOn, describeJobsOn } from '../status/status-codec.ts'
 import { type FindDuplicatesDeps, findDuplicates } from './find-duplicates.ts'
 import { freeDedupeOf } from './free-dedupe.ts'
 import { withDependencies } from './job-dependencies.ts'
 import { workPermissions } from './queues.ts'
 import { checkQueueGroup, type UnknownGroupDeps } from './unknown-group.ts'
 
-export type JobStatusDeps = Pick<PartitionServices, 'catchUp' | 'checkServing' | 'config' | 'quotas' | 'runtime' | 'view'> & {
-  readonly queues: Queues
-  readonly router: Router<RemoteJobStatus>
-} & UnknownGroupDeps &
-  FindDuplicatesDeps
+export type JobStatusDeps = Pick<PartitionServices, 'checkServing' | 'config' | 'quotas'> & UnknownGroupDeps & FindDuplicatesDeps
 
 const CANCEL_TIMEOUT_MS = 15_000
 
@@ -88,7 +83,7 @@ export async function describeJobs(
     local,
     remote: (node) => {
       check()
-      return node.describeJobs({ ...request, maxWaitMs: Math.max(0, Math.ceil(untilMs - runtime.clock.monotonic())) })
+      return describeJobsOn(node, { ...request, maxWaitMs: Math.max(0, Math.ceil(untilMs - runtime.clock.monotonic())) })
     },
   })
 }
@@ -136,7 +131,7 @@ async function cancelOne(context: RequestContext, broker: JobStatusDeps, request
       const warning = await checkQueueGroup(context.access, broker, query, request.id !== undefined)
       return { ...visibleTo(context.access, await queues.jobs.cancel(query, request)), result: null, warning }
     },
-    remote: (node) => node.cancelJob(request),
+    remote: (node) => cancelJobOn(node, request),
   })
   if (freeDedupe && (job.state === 'cancelled' || job.state === 'failed'))
     await router

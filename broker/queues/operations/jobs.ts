@@ -16,15 +16,10 @@ import type { Settlement } from '../state/round.ts'
 import { JobSearch, type JobSource, memoryOfJobs, type ReceivedJob } from './job-search.ts'
 import type { QueueOperationDeps } from './queues.ts'
 import { countsEveryExpiry, type PartitionWorkRequest, work, workPermissions } from './queues.ts'
+import { decodeWorkResponse, encodeWorkRequest } from './work-codec.ts'
 
-export type JobsDeps = { readonly router: Router<RemoteJobs> } & Pick<NodeServices, 'catchUp' | 'readMemory' | 'responseMemory' | 'view'> &
+export type JobsDeps = { readonly router: Router } & Pick<NodeServices, 'catchUp' | 'readMemory' | 'responseMemory' | 'view'> &
   QueueOperationDeps
-
-/** The job operations of a partition leader on another node. */
-export interface RemoteJobs {
-  /** Leases and settles jobs. */
-  work(request: PartitionWorkRequest): Promise<JobResponse>
-}
 
 export type { ReceivedJob }
 
@@ -284,9 +279,10 @@ function route(
     timeoutMs: REMOTE_WAIT_MS + LONG_POLL_GRACE_MS,
     ...retries,
     local: () => workLocally(caller, broker, request()),
-    remote: (node) => {
+    remote: async (node) => {
       const wanted = request()
-      return node.work({ ...wanted, maxWaitMs: Math.min(wanted.maxWaitMs, REMOTE_WAIT_MS) })
+      const message = encodeWorkRequest({ ...wanted, maxWaitMs: Math.min(wanted.maxWaitMs, REMOTE_WAIT_MS) })
+      return decodeWorkResponse(wanted, await node.call('Queues/Work', message))
     },
   })
 }

@@ -3,6 +3,7 @@
  * presents as a single object. The transport chooses the group's name, and translates the queue's attributes to topic settings.
  */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { fromErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { companionTopics } from '../../../protocol/jobs/companion-topics.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { withCurrentImage } from '../../membership/current-image.ts'
@@ -136,7 +137,7 @@ export async function countJobs(
   const queue = { topic, group }
   let partitions = await describeQueues(context, broker, queue)
   if (partitions.length === 0) partitions = await ensureQueue(context, broker, queue).then(() => describeQueues(context, broker, queue))
-  for (const { error } of partitions) if (error !== undefined) throw error
+  for (const { error } of partitions) if (error !== undefined) throw fromErrorDetail(error)
   const sum = (countOf: (partition: QueueDescription) => number): number => partitions.reduce((total, one) => total + countOf(one), 0)
   return { ready: sum(({ ready }) => ready), inFlight: sum(({ leased, delayed, dead }) => leased + delayed + dead) }
 }

@@ -2,13 +2,11 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { type LogPositionsDeps, lookUpPositions } from '../../records/log-positions.ts'
+import { callCoordinator, TIMEOUT_MS } from '../coordinator/coordinator-client.ts'
 import { refreshLeader, type SharedCallDeps } from '../coordinator/shared-calls.ts'
 import type { QueueName } from './reset-queues.ts'
 
 export type PurgeQueuesDeps = SharedCallDeps & LogPositionsDeps
-
-/** How long to wait for another node. */
-const TIMEOUT_MS = 5000
 
 export interface PurgeRequest extends QueueName {
   /** An empty list selects all partitions. */
@@ -47,15 +45,10 @@ export async function purgeQueues(
         if (TidemarkError.is(position)) throw position
         const queueId = { group, topicId: metadata.topicId, partition }
         const upTo = endOffsets === undefined ? position.stableOffset : Math.min(position.stableOffset, endOffsets[partition] ?? 0)
-        const range = { from: position.logStartOffset, upTo, gaps: position.gaps, includesLeased }
-        const purged = await broker.router.toLeader({ access }, await broker.queues.coordinatorOf(queueId), {
-          kind: 'idempotent',
-          permissions: [['delete', 'group', group]],
-          timeoutMs: TIMEOUT_MS,
-          retryMs: TIMEOUT_MS,
-          local: () => broker.queues.coordinator.purge(topic, queueId, range),
-          remote: (node) => node.purgeQueue(topic, queueId, range),
-        })
+        const { logStartOffset, gaps } = position
+        const request = { ...queueId, topic, logStartOffset, upTo, gaps, includesLeased, keepsNewer: endOffsets !== undefined }
+        const options = { caller: { access }, permissions: [['delete', 'group', group]], retryMs: TIMEOUT_MS } as const
+        const { purged } = await callCoordinator(broker, queueId, 'QueueCoordinator/Purge', request, options)
         await refreshLeader(broker, { ...queueId, topic }, partition, { keepsPosition: false })
         return { partition, error: undefined, purged }
       } catch (error) {

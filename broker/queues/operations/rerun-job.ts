@@ -1,26 +1,22 @@
 /** Retries a failed job, or ends the delay of one. Any node handles a request, and calls the coordinators. */
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import type { RerunJobRequest } from '../../../protocol/gen/tidemark/v1/jobs.ts'
 import { parseJobId } from '../../../protocol/jobs/job-ids.ts'
 import { missingResultError, nameOfJob } from '../../../protocol/jobs/job-states.ts'
 import { authorize } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
-import { type OneJobRequest, placeOf, type QueuePlace, selectionOf } from '../status/job-queries.ts'
+import { placeOf, type QueuePlace, selectionOf } from '../status/job-queries.ts'
 import type { JobStatus } from '../status/job-status.ts'
 import { checkIds, type JobStatusDeps } from './job-status.ts'
 import { workPermissions } from './queues.ts'
-
-/** See `jobs.proto`. */
-export interface RerunRequest extends OneJobRequest {
-  readonly failedMs?: number | undefined
-}
 
 export interface Rerun {
   readonly job: JobStatus
   readonly applied: boolean
 }
 
-export function retryJob(context: RequestContext, broker: JobStatusDeps, request: RerunRequest): Promise<Rerun> {
+export function retryJob(context: RequestContext, broker: JobStatusDeps, request: RerunJobRequest): Promise<Rerun> {
   // Each attempt is about the same failure, so that a job that fails again at once is not retried twice.
   let { failedMs } = request
   const isDue = ({ state, finishedMs }: JobStatus): boolean => state === 'failed' && finishedMs === (failedMs ??= finishedMs)
@@ -32,7 +28,7 @@ export function retryJob(context: RequestContext, broker: JobStatusDeps, request
   })
 }
 
-export function runJobNow(context: RequestContext, broker: JobStatusDeps, request: RerunRequest): Promise<Rerun> {
+export function runJobNow(context: RequestContext, broker: JobStatusDeps, request: RerunJobRequest): Promise<Rerun> {
   let firstAttempts: number | undefined
   const isDue = ({ state, attempts }: JobStatus): boolean => state === 'delayed' && attempts === (firstAttempts ??= attempts)
   return rerun(context, broker, request, isDue, async ({ source, queueId }, { offset, attempts }) => {
@@ -47,7 +43,7 @@ export function runJobNow(context: RequestContext, broker: JobStatusDeps, reques
 async function rerun(
   context: RequestContext,
   broker: JobStatusDeps,
-  request: RerunRequest,
+  request: RerunJobRequest,
   isDue: (job: JobStatus) => boolean,
   change: (place: QueuePlace, job: JobStatus) => Promise<void>,
 ): Promise<Rerun> {
@@ -71,7 +67,7 @@ async function rerun(
   })
 }
 
-async function describeOne({ queues }: JobStatusDeps, request: RerunRequest): Promise<JobStatus> {
+async function describeOne({ queues }: JobStatusDeps, request: RerunJobRequest): Promise<JobStatus> {
   const [job] = (await queues.jobs.describeNow(request, selectionOf(request))) as [JobStatus]
   if (job.state === 'unknown') throw withOutcome(missingResultError(request.id ?? request, job) as TidemarkError, 'failed')
   return job

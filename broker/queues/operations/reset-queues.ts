@@ -1,29 +1,29 @@
 /** Resets and deletes queues. Any node handles the request, and calls the partition leaders and the coordinators. */
 
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import type { QueuePosition, ResetQueueRequest, ResetQueueResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { Filter } from '../../../protocol/records/filter.ts'
 import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/naming/names.ts'
 import { skipGap } from '../../../protocol/records/offset-gaps.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import { lookUpPositions } from '../../records/log-positions.ts'
+import type { Sent } from '../../records/method.ts'
 import type { OffsetTarget } from '../../records/operations/logs.ts'
 import { THIS_NODE } from '../../records/router.ts'
-import type { ListQueuesDeps } from '../list-queues.ts'
+import { callCoordinator, TIMEOUT_MS } from '../coordinator/coordinator-client.ts'
 import { listQueues } from '../list-queues.ts'
 import { OPTIONS_PARTITION } from '../state/option-state.ts'
-import { callShared } from '../coordinator/shared-calls.ts'
+import { callShared, type SharedCallDeps } from '../coordinator/shared-calls.ts'
 import { SHARED_PARTITION } from '../limits/shared-state.ts'
 import type { QueueId } from '../state/queue-state.ts'
 import type { QueueSummary } from '../coordinator/queue-summary.ts'
 import type { Queues } from '../queues.ts'
 
-export type ResetQueuesDeps = { readonly queues: Queues } & ListQueuesDeps & LogPositionsDeps
-
-/** How long to wait for another node. */
-const TIMEOUT_MS = 5000
+export type ResetQueuesDeps = { readonly queues: Queues } & SharedCallDeps & LogPositionsDeps
 
 /** Maximum number of partitions that are changed concurrently. */
 const CONCURRENCY = 100
@@ -34,23 +34,6 @@ const LATEST: OffsetTarget = { kind: 'latest' }
 export interface QueueName {
   readonly group: string
   readonly topic: string
-}
-
-export interface ResetQueueRequest extends QueueName {
-  /** The partitions to reset. An empty list selects all partitions. */
-  readonly partitions: readonly number[]
-  readonly target: OffsetTarget
-  readonly isDryRun: boolean
-}
-
-export interface SetFilterRequest extends QueueName {
-  /** The conditions of the new filter. An empty list removes the filter. */
-  readonly filter: readonly string[]
-}
-
-export interface QueuePosition {
-  readonly partition: number
-  readonly offset: number
 }
 
 export interface TopicPositions {
@@ -73,11 +56,21 @@ export interface FoundQueue extends QueueName {
 }
 
 /**
- * Moves a queue to the target position, creating the queue if it does not exist. If some partitions fail, the outcome is indeterminate and
- * the request can be repeated.
+ * Moves a queue to the target position or replaces its filter, creating the queue if it does not exist. If some partitions fail, the outcome
+ * is indeterminate and the request can be repeated.
  */
-export async function resetQueue(context: RequestContext, broker: ResetQueuesDeps, request: ResetQueueRequest): Promise<QueuePosition[]> {
-  const { topic, target } = request
+export async function resetQueue(
+  context: RequestContext,
+  broker: ResetQueuesDeps,
+  request: Sent<ResetQueueRequest>,
+): Promise<ResetQueueResponse> {
+  const { topic, dryRun } = request
+  if (request.target?.$case === 'filter') {
+    if (dryRun || request.partitions.length > 0) throw invalidRequest('a new filter cannot be combined with partitions or dry_run')
+    await setFilter(context, broker, request, request.target.value.conditions)
+    return { partitions: [] }
+  }
+  const target = offsetTargetOf(request.target)
   const found = await findQueue(context, broker, request, permissionsOf(request))
   const partitions = request.partitions.length === 0 ? [...Array(partitionCountOf(broker, topic)).keys()] : [...new Set(request.partitions)]
   const targets = partitions.map((partition) => ({ partition, target }))
@@ -85,8 +78,15 @@ export async function resetQueue(context: RequestContext, broker: ResetQueuesDep
     if (TidemarkError.is(position)) throw position
     return position
   })
-  if (!request.isDryRun) await resetPartitions(context, broker, found, positions)
-  return positions
+  if (!dryRun) await resetPartitions(context, broker, found, positions)
+  return { partitions: positions }
+}
+
+function offsetTargetOf(target: Exclude<Sent<ResetQueueRequest>['target'], { readonly $case: 'filter' }>): OffsetTarget {
+  if (target?.$case === 'offset') return { kind: 'offset', offset: target.value }
+  if (target?.$case === 'timestampMs') return { kind: 'timestamp', timestampMs: target.value }
+  if (target?.value === true) return { kind: target.$case }
+  throw invalidRequest('a reset needs a target: earliest, latest, timestamp_ms or offset')
 }
 
 export async function resetPartitions(
@@ -104,9 +104,9 @@ export async function resetPartitions(
 }
 
 /** Replaces the filter of a queue, which need not exist yet. The new filter applies to the records that the queue has not scanned. */
-export async function setQueueFilter(context: RequestContext, broker: ResetQueuesDeps, request: SetFilterRequest): Promise<void> {
-  const found = await findQueue(context, broker, request, permissionsOf(request))
-  const { conditions } = Filter.from(request.filter)
+async function setFilter(context: RequestContext, broker: ResetQueuesDeps, name: QueueName, filter: readonly string[]): Promise<void> {
+  const found = await findQueue(context, broker, name, permissionsOf(name))
+  const { conditions } = Filter.from(filter)
   if (broker.view.image.pushes.get(found.group)?.topic === found.topic)
     throw new TidemarkError('INVALID_REQUEST', `the queue belongs to the webhook ${found.group}, which has its own filter`, {
       outcome: 'failed',
@@ -115,7 +115,7 @@ export async function setQueueFilter(context: RequestContext, broker: ResetQueue
   // A backlog counts the records that matched the old filter, so the new one would not find them all again.
   if (found.queues.some(({ hasBacklogs }) => hasBacklogs === true))
     throw inUse(found, 'has a key backlog; let its workers finish those jobs, or purge or reset the queue')
-  await callShared(broker, found, { filter: conditions })
+  await callShared(broker, found, { filter: { conditions } })
   await refreshAll(broker, found)
 }
 
@@ -257,15 +257,8 @@ async function change(
   offset: number | undefined,
 ): Promise<void> {
   const queueId = { group, topicId, partition }
-  const { router, queues } = broker
-  await router.toLeader({ access: context.access }, await queues.coordinatorOf(queueId), {
-    kind: 'idempotent',
-    permissions,
-    timeoutMs: TIMEOUT_MS,
-    retryMs: router.failoverMs,
-    local: () => queues.coordinator.reset(topic, queueId, offset),
-    remote: (node) => node.resetQueue(topic, queueId, offset),
-  })
+  const options = { caller: { access: context.access }, permissions, retryMs: broker.router.failoverMs }
+  await callCoordinator(broker, queueId, 'QueueCoordinator/Reset', { ...queueId, topic, offset }, options)
   if (partition < 0) return
   await refresh(broker, topic, queueId).catch((error: unknown) => {
     throw withOutcome(TidemarkError.from(error), 'indeterminate')
@@ -276,18 +269,10 @@ async function change(
  * Makes the partition leader drop its cached position of the queue. Resolves with the number of worker requests that are waiting on the
  * leader.
  */
-function refresh({ router, queues }: ResetQueuesDeps, topic: string, queueId: QueueId): Promise<number> {
-  return router.toLeader(
-    THIS_NODE,
-    { topic, ...queueId },
-    {
-      kind: 'read',
-      timeoutMs: TIMEOUT_MS,
-      retryMs: router.failoverMs,
-      local: () => queues.refresh(topic, queueId),
-      remote: (node) => node.refreshQueue(topic, queueId),
-    },
-  )
+async function refresh({ router }: ResetQueuesDeps, topic: string, queueId: QueueId): Promise<number> {
+  const request = { ...queueId, topic }
+  const options = { kind: 'read', timeoutMs: TIMEOUT_MS, retryMs: router.failoverMs } as const
+  return (await router.callLeader(THIS_NODE, request, 'QueueCoordinator/Refresh', request, options)).waitingCount
 }
 
 async function changeEach<Item>(items: readonly Item[], apply: (item: Item) => Promise<void>): Promise<void> {

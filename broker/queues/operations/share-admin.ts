@@ -3,6 +3,7 @@
  * request, because only it tracks the members. The state of a share group is one queue per topic (`reset-queues.ts`).
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { QueuePosition } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { validateGroupId } from '../../../protocol/naming/names.ts'
 import type { Permission } from '../../access/access.ts'
 import { audited } from '../../access/audit/audited.ts'
@@ -23,7 +24,6 @@ import {
   findQueue,
   type PartitionOutcome,
   type QueueName,
-  type QueuePosition,
   removeQueue,
   resetPartitions,
   resolveTargets,
@@ -110,7 +110,7 @@ export async function deleteShareGroups(
 ): Promise<GroupResult[]> {
   let listing: Promise<Map<string, QueueSummary[]>> | undefined
   const queuesOf = async (group: string): Promise<readonly QueueSummary[]> => {
-    listing ??= listByGroup(broker, groups.length === 1 ? group : undefined)
+    listing ??= listByGroup(broker, groups.length === 1 ? group : '')
     return (await listing).get(group) ?? []
   }
   const results = groups.map(async (group): Promise<GroupResult[]> => {
@@ -129,7 +129,8 @@ export async function deleteShareGroups(
   return (await Promise.all(results)).flat()
 }
 
-async function listByGroup(broker: ShareAdminDeps, group: string | undefined): Promise<Map<string, QueueSummary[]>> {
+/** An empty `group` selects all groups. */
+async function listByGroup(broker: ShareAdminDeps, group: string): Promise<Map<string, QueueSummary[]>> {
   const queues = await listQueues(broker, { group }, broker.router.failoverMs)
   // With stale metadata, a queue on a new topic would be mistaken for the queue of a deleted topic.
   if (queues.some(({ topicId }) => !broker.view.image.topicNamesById.has(topicId))) await broker.catchUp.requireSync()

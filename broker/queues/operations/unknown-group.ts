@@ -27,7 +27,7 @@ export async function checkQueueGroup(
   isById: boolean,
 ): Promise<string | undefined> {
   const { group, topicId } = queueId
-  if ((await broker.queues.coordinator.peek(queueId, 0)).nextOffset !== undefined) return undefined
+  if ((await broker.queues.coordinator.peek({ ...queueId, maxJobs: 0 })).nextOffset !== undefined) return undefined
   let queues: readonly QueueSummary[] = []
   const listing = listQueues(broker, { topicId }, LIST_MS).then(
     (listed) => void (queues = listed),

@@ -8,18 +8,11 @@ import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { targetGroupOf } from '../../../protocol/jobs/dead-letter-targets.ts'
 import { deadLetterTopics } from '../../../protocol/jobs/dead-letters.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type {
-  EndBackoffRequest,
-  FailedJob,
-  FailedJobs,
-  PinRecordsRequest,
-  RedrivenJobs,
-  RetryLettersRequest,
-  RetryRefusal,
-} from '../../../protocol/gen/tidemark/v1/job_retries.ts'
+import type { EndBackoffRequest, FailedJob, FailedJobs, RedrivenJobs, RetryRefusal } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
 import { validJobHeaders } from '../../../protocol/jobs/job-headers.ts'
 import type { NodeServices } from '../../membership/services.ts'
-import { type RoutedCall, type Router, THIS_NODE } from '../../records/router.ts'
+import { THIS_NODE } from '../../records/router.ts'
+import { callCoordinator } from '../coordinator/coordinator-client.ts'
 import { withDigest } from '../leader/job-reader.ts'
 import type { OptionDeps } from '../coordinator/option-services.ts'
 import { optionsOf } from '../leader/record-options.ts'
@@ -34,22 +27,12 @@ import { PIN_MS } from './retention-pins.ts'
 import { endBackoff, linkCopies, type Revival, revive } from './retry-decisions.ts'
 import { parseRetryInfo } from './retry-info.ts'
 
-const TIMEOUT_MS = 15_000
+const CALL_OPTIONS = { timeoutMs: 15_000 }
 
-export interface RemoteJobRetries {
-  retryLetters(request: RetryLettersRequest): Promise<RetryRefusal[]>
-  reviveJobs(request: FailedJobs): Promise<RetryRefusal[]>
-  linkCopies(request: RedrivenJobs): Promise<void>
-  endBackoff(request: EndBackoffRequest): Promise<void>
-  pinRecords(request: PinRecordsRequest): Promise<void>
-}
-
-export type JobRetriesDeps = { readonly router: Router<RemoteJobRetries> } & OptionDeps & Pick<NodeServices, 'stateMemory'>
+export type JobRetriesDeps = OptionDeps & Pick<NodeServices, 'stateMemory'>
 
 export interface JobRetriesParts {
   readonly jobs: JobRequests
-  readonly retryLetters: RemoteJobRetries['retryLetters']
-  readonly pinRecords: RemoteJobRetries['pinRecords']
   readonly wakeLeader: (queueId: QueueId) => void
 }
 
@@ -91,16 +74,16 @@ export class JobRetries {
     return refusals
   }
 
-  requestRevival(failed: FailedJobs): Promise<RetryRefusal[]> {
-    return this.#atCoordinator(failed, { local: () => this.revive(failed), remote: (node) => node.reviveJobs(failed) })
+  async requestRevival(failed: FailedJobs): Promise<readonly RetryRefusal[]> {
+    return (await callCoordinator(this.#broker, failed, 'QueueCoordinator/ReviveJobs', failed, CALL_OPTIONS)).refusals
   }
 
-  requestLinks(redriven: RedrivenJobs): Promise<void> {
-    return this.#atCoordinator(redriven, { local: () => this.link(redriven), remote: (node) => node.linkCopies(redriven) })
+  async requestLinks(redriven: RedrivenJobs): Promise<void> {
+    await callCoordinator(this.#broker, redriven, 'QueueCoordinator/LinkCopies', redriven, CALL_OPTIONS)
   }
 
-  requestBackoffEnd(request: EndBackoffRequest): Promise<void> {
-    return this.#atCoordinator(request, { local: () => this.endBackoff(request), remote: (node) => node.endBackoff(request) })
+  async requestBackoffEnd(request: EndBackoffRequest): Promise<void> {
+    await callCoordinator(this.#broker, request, 'QueueCoordinator/EndBackoff', request, CALL_OPTIONS)
   }
 
   /** Runs on the coordinator of the jobs, like the following methods. A failure that is no longer the job's last one is not refused. */
@@ -168,12 +151,7 @@ export class JobRetries {
     if (!source.config.holdsUnfinished || jobs.length === 0) return Number.POSITIVE_INFINITY
     const deadlineMs = this.#broker.runtime.clock.monotonic() + PIN_MS / 2
     const request = { topic: source.name, partition: queueId.partition, offset: Math.min(...jobs.map(({ offset }) => offset)) }
-    await this.#broker.router.toLeader(THIS_NODE, request, {
-      kind: 'idempotent',
-      timeoutMs: TIMEOUT_MS,
-      local: () => this.#parts.pinRecords(request),
-      remote: (node) => node.pinRecords(request),
-    })
+    await this.#broker.router.callLeader(THIS_NODE, request, 'QueueCoordinator/PinRecords', request, CALL_OPTIONS)
     return deadlineMs
   }
 
@@ -220,15 +198,10 @@ export class JobRetries {
     }
   }
 
-  #retryLetters(topic: string, dead: QueuePlace, failed: FailedJobs): Promise<RetryRefusal[]> {
+  async #retryLetters(topic: string, dead: QueuePlace, failed: FailedJobs): Promise<readonly RetryRefusal[]> {
     const request = { deadTopicId: dead.source.topicId, deadPartition: dead.queueId.partition, failed }
     const queueId = { ...dead.queueId, group: letterGroupOf(topic, failed.group, dead.source) ?? failed.group }
-    return this.#atCoordinator(queueId, { local: () => this.#parts.retryLetters(request), remote: (node) => node.retryLetters(request) })
-  }
-
-  async #atCoordinator<Result>(queueId: QueueId, call: Pick<RoutedCall<Result, RemoteJobRetries>, 'local' | 'remote'>): Promise<Result> {
-    const { router, queues } = this.#broker
-    return router.toLeader(THIS_NODE, await queues.coordinatorOf(queueId), { ...call, kind: 'idempotent', timeoutMs: TIMEOUT_MS })
+    return (await callCoordinator(this.#broker, queueId, 'Redrive/RetryLetters', request, CALL_OPTIONS)).refusals
   }
 }
 

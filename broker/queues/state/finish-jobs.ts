@@ -1,10 +1,10 @@
 /** Decisions that finish or discard jobs without a worker. Pure. */
-import type { OffsetGaps } from '../../../protocol/gen/tidemark/v1/log.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { JobCutoff } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { QueuePendingLetters } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { countOffsets, type Gaps, skipGap } from '../../../protocol/records/offset-gaps.ts'
 import { Draft } from './draft.ts'
 import { expire } from './intake.ts'
-import type { JobCutoff } from '../leader/job-retention.ts'
 import { stackOf } from './job-stacks.ts'
 import { resetProgress } from './progress.ts'
 import { FINISHED_JOB, type Job, NO_LEASE, type QueueRecord, type QueueState } from './queue-state.ts'
@@ -125,20 +125,24 @@ export function expireOldJobs(
 export interface PurgedRange {
   readonly from: number
   readonly upTo: number
-  /** The gaps in the leader's log, which the metadata may lack. */
-  readonly gaps?: OffsetGaps | undefined
   /** Also discards leased jobs, except those that are acknowledged in an open transaction. */
   readonly includesLeased?: boolean | undefined
+  /** Fails instead of discarding a key backlog that may have jobs from `upTo` on. */
+  readonly keepsNewer?: boolean | undefined
 }
 
 /** Discards all waiting jobs, including the unscanned records below `upTo`. */
 export function purge(
   state: QueueState,
-  { from, upTo, includesLeased = false }: PurgedRange,
+  { from, upTo, includesLeased = false, keepsNewer = false }: PurgedRange,
   nowMs: number,
   gaps?: Gaps,
 ): { readonly records: readonly QueueRecord[]; readonly purged: number } {
   const draft = new Draft(state, { offset: from })
+  if (keepsNewer && draft.backlogs.size > 0 && draft.nextOffset > upTo) {
+    const message = 'the preview is outdated: the queue has read newer jobs into its key backlogs; pause the group and preview again'
+    throw new TidemarkError('INVALID_UPDATE_VERSION', message, { retriable: false, outcome: 'failed' })
+  }
   expire(draft, from, nowMs, gaps)
   let purged = countOffsets(gaps, draft.nextOffset, upTo)
   for (const [offset, job] of draft.jobs()) {

@@ -1,12 +1,13 @@
 /** The requests about individual jobs, and the lookup of the queue that they name. */
 import { topicById } from '../../../controller/metadata/lookup.ts'
+import type { CancelJobRequest, DescribeJobsRequest as DescribeJobsMessage } from '../../../protocol/gen/tidemark/v1/jobs.ts'
 import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/naming/names.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
+import type { Sent } from '../../records/method.ts'
 import type { QueueId } from '../state/queue-state.ts'
 import type { JobQuery } from './job-requests.ts'
-import type { JobStatus } from './job-status.ts'
 
 export interface QueuePartition {
   readonly group: string
@@ -14,32 +15,12 @@ export interface QueuePartition {
   readonly partition: number
 }
 
-/** See `jobs.proto`. */
-export interface DescribeJobsRequest extends QueuePartition {
-  readonly offsets: readonly number[]
-  readonly byId?: { readonly ids: string[] } | undefined
-  readonly maxWaitMs: number
-  readonly finishedOnly: boolean
-  readonly omitsResults?: boolean | undefined
-  readonly omitsCauses?: boolean | undefined
-  readonly listsDependencies?: boolean | undefined
-}
+export type DescribeJobsRequest = Sent<DescribeJobsMessage>
 
-export interface OneJobRequest extends QueuePartition {
-  readonly offset: number
-  /** If set, it replaces `offset`. */
-  readonly id?: string | undefined
-}
+/** If `id` is set, it replaces `offset`. */
+export type OneJobRequest = Omit<CancelJobRequest, 'freeDedupe'>
 
-export interface CancelJobRequest extends OneJobRequest {
-  readonly freeDedupe?: boolean | undefined
-}
-
-/** The job operations of a coordinator on another node. */
-export interface RemoteJobStatus {
-  describeJobs(request: DescribeJobsRequest): Promise<readonly JobStatus[]>
-  cancelJob(request: CancelJobRequest): Promise<JobStatus>
-}
+export type { CancelJobRequest }
 
 export type QueuePlace = Pick<JobQuery, 'source' | 'queueId'>
 
@@ -67,7 +48,7 @@ export async function placeById(
 }
 
 export function selectionOf({ id, offset }: OneJobRequest): Pick<DescribeJobsRequest, 'offsets' | 'byId'> {
-  return id === undefined ? { offsets: [offset] } : { offsets: [], byId: { ids: [id] } }
+  return id === undefined ? { offsets: [offset], byId: undefined } : { offsets: [], byId: { ids: [id] } }
 }
 
 /** Throws if the topic was deleted. The offsets would identify other jobs in a new topic with the same name. */

@@ -8,7 +8,7 @@ import { tokenOf } from '../../../protocol/jobs/job-headers.ts'
 import { isDelayedToken, isTimedToken, parseJobId, timeOfToken } from '../../../protocol/jobs/job-ids.ts'
 import { missingResultError } from '../../../protocol/jobs/job-states.ts'
 import { logRangeOf } from '../../records/read-batches.ts'
-import { LONG_POLL_GRACE_MS, type Router, THIS_NODE } from '../../records/router.ts'
+import { LONG_POLL_GRACE_MS, THIS_NODE } from '../../records/router.ts'
 import {
   type CancelJobRequest,
   checkNotDeleted,
@@ -16,17 +16,15 @@ import {
   placeOf,
   type QueuePartition,
   type QueuePlace,
-  type RemoteJobStatus,
 } from './job-queries.ts'
 import { type JobRequests, RESPONSE_BYTES, type WaitOptions } from './job-requests.ts'
 import { hasEnded, type JobStatus, plainStatus, sizeOfStatus } from './job-status.ts'
 import { hashOfToken, type JobPosition } from '../deduplication/claim-table.ts'
 import { hasDiverged, tokenHashesAt } from '../deduplication/lost-records.ts'
 import type { OptionDeps } from '../coordinator/option-services.ts'
+import { cancelJobOn, describeJobsOn } from './status-codec.ts'
 import { cancelToken, offsetFinder, unreadOffset } from './token-decisions.ts'
 import { recordsAt, type TokenSearch } from './token-search.ts'
-
-export type ResolverDeps = { readonly router: Router<RemoteJobStatus> } & OptionDeps
 
 /** The range of the intervals at which a wait looks for a job that has no offset in this partition. */
 const POLL_MIN_MS = 20
@@ -41,7 +39,7 @@ const FIRST_LOST = 'it is a duplicate of a job that was lost in an unclean elect
 /** The states in which the queue may lack a job's token, because it has not admitted the job or has no outcome for it. */
 const TOKENLESS_STATES: readonly string[] = ['unknown', 'waiting', 'cancelled', 'expired', 'finished']
 
-type Selection = Pick<DescribeJobsRequest, 'offsets' | 'byId' | 'omitsResults' | 'omitsCauses'>
+type Selection = Pick<DescribeJobsRequest, 'offsets' | 'omitsResults' | 'omitsCauses'> & Partial<Pick<DescribeJobsRequest, 'byId'>>
 
 /** A requested job. */
 interface Target {
@@ -59,12 +57,12 @@ interface Target {
 }
 
 export class JobResolver {
-  readonly #broker: ResolverDeps
+  readonly #broker: OptionDeps
   readonly #jobs: JobRequests
   readonly #search: TokenSearch
   readonly #onCancelled: (place: QueuePlace) => void
 
-  constructor(broker: ResolverDeps, jobs: JobRequests, search: TokenSearch, onCancelled: (place: QueuePlace) => void) {
+  constructor(broker: OptionDeps, jobs: JobRequests, search: TokenSearch, onCancelled: (place: QueuePlace) => void) {
     this.#broker = broker
     this.#jobs = jobs
     this.#search = search
@@ -103,8 +101,8 @@ export class JobResolver {
   }
 
   /** Like `describeIds`, but without waiting, and without the causes of failures. */
-  describeNow(queue: QueuePartition, selection: Pick<Selection, 'offsets' | 'byId'>): Promise<readonly JobStatus[]> {
-    return this.#route({ ...queue, ...selection, maxWaitMs: 0, finishedOnly: false, omitsResults: true, omitsCauses: true }, NEVER_ABORTED)
+  describeNow(queue: QueuePartition, { offsets, byId }: Pick<Selection, 'offsets' | 'byId'>): Promise<readonly JobStatus[]> {
+    return this.#route({ ...queue, offsets, byId, maxWaitMs: 0, finishedOnly: false, omitsResults: true, omitsCauses: true }, NEVER_ABORTED)
   }
 
   /** Makes one attempt to find those of the offsets whose jobs have finished, without checking permissions. */
@@ -267,7 +265,7 @@ export class JobResolver {
   ) {
     for (const [partition, some] of Map.groupBy(targets, ({ duplicateOf }) => duplicateOf?.partition ?? 0)) {
       const request = { topic: source.name, group: queueId.group, partition, offsets: some.map(offsetOf), ...omitted }
-      const statuses = await this.#route({ ...request, maxWaitMs: 0, finishedOnly: false }, signal)
+      const statuses = await this.#route({ ...request, byId: undefined, maxWaitMs: 0, finishedOnly: false }, signal)
       const byOffset = new Map(statuses.map((status) => [status.offset, status]))
       // A waiting request reads the record at the start, and again before it reports an outcome that has no token.
       const checked = some.filter((target) => {
@@ -310,7 +308,7 @@ export class JobResolver {
         kind: 'read',
         timeoutMs: request.maxWaitMs + LONG_POLL_GRACE_MS,
         local: () => this.describe(place, request, this.#waitOf(place, request.maxWaitMs, signal)),
-        remote: (node) => node.describeJobs(request),
+        remote: (node) => describeJobsOn(node, request),
       },
     )
   }
@@ -321,7 +319,7 @@ export class JobResolver {
       kind: 'idempotent',
       timeoutMs: LONG_POLL_GRACE_MS,
       local: () => this.cancel(place, request),
-      remote: (node) => node.cancelJob(request),
+      remote: (node) => cancelJobOn(node, request),
     })
   }
 }

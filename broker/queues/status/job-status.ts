@@ -1,44 +1,27 @@
 /** Derives the status of a job from the state of its queue, and decides its cancellation. Pure. */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { JobStatus as JobStatusMessage } from '../../../protocol/gen/tidemark/v1/jobs.ts'
 import { isFinalState, type JobError, type JobStateName } from '../../../protocol/jobs/job-states.ts'
 import { Draft } from '../state/draft.ts'
 import { stackOf } from '../state/job-stacks.ts'
 import type { JobPosition } from '../deduplication/claim-table.ts'
 import { FINISHED_JOB, type QueueRecord, type QueueState } from '../state/queue-state.ts'
-import type { CausingJob } from '../retries/failure-causes.ts'
 import { blockedError } from '../state/settle-jobs.ts'
 import type { JobOutcome } from '../results/result-state.ts'
 
-export interface JobStatus {
-  readonly offset: number
-  /** `unknown`: the partition has no record at this offset yet, or a restore has skipped it. The others are described in `jobs.proto`. */
+/** The message of `jobs.proto`, with a named state and plain lists. */
+export interface JobStatus extends Readonly<Omit<JobStatusMessage, 'state' | 'result' | 'duplicateOf' | 'waitingFor' | 'errors'>> {
+  /** `unknown`: the partition has no record at this offset yet, or a restore has skipped it. */
   readonly state: JobStateName
-  readonly attempts: number
-  /** JSON text, or empty. */
-  readonly progress: string
   readonly result: Buffer | null
-  readonly reason: string
-  readonly finishedMs: number
-  /** See `operations/unknown-group.ts`. */
-  readonly warning?: string | undefined
-  /** Set if the job was requested by its id. */
-  readonly id?: string | undefined
-  /** The token that the queue has stored for the job. It is not sent to the caller. */
+  /** The token that the queue has stored for the job. Only its hash is sent to other nodes. */
   readonly token?: string | undefined
-  /** The hash of the token at `offset`. Unlike the token, it is sent to other nodes. */
-  readonly tokenHash?: number | undefined
   readonly duplicateOf?: JobPosition | undefined
   /** The hash of the first job's token. Set only in the status of a duplicate's own outcome. */
   readonly firstTokenHash?: number | undefined
   readonly waitingFor?: readonly string[] | undefined
-  readonly stack?: string | undefined
-  /** The dependency whose failure has caused this one, with its reason. */
-  readonly cause?: (CausingJob & { readonly reason: string }) | undefined
   /** See `../retries/retry-info.ts`. Empty while the job's dead letter is being written. */
   readonly retryInfo?: string | undefined
-  /** When the job's backoff ends, in milliseconds since 1970. */
-  readonly nextAttemptMs?: number | undefined
-  /** The recent errors of an unfinished job, oldest first. */
   readonly errors?: readonly JobError[] | undefined
 }
 

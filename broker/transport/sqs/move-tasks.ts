@@ -9,6 +9,7 @@ import { checkIndirect } from '../../access/topic-visibility.ts'
 import { MOVE_TASK_CHANGE } from '../../queues/audit-changes.ts'
 import { MOVE_RATE_MAX, TASKS_MAX } from '../../queues/move-tasks/task-state.ts'
 import { countJobs, retried } from '../../queues/operations/managed-queues.ts'
+import type { Sent } from '../../records/method.ts'
 import { logRangeOf } from '../../records/read-batches.ts'
 import { nameInArn, queueArn } from './addresses.ts'
 import { type Action, type Call, currentQueueOf, isQueue, managedQueue, regionOf } from './call.ts'
@@ -94,7 +95,11 @@ async function destinationOf(call: Call, { name, topicId, config }: TopicMetadat
   return destination
 }
 
-async function update({ broker, context }: Call, queue: TopicMetadata, change: Partial<UpdateMoveTasksRequest>): Promise<MoveTask[]> {
+async function update(
+  { broker, context }: Call,
+  queue: TopicMetadata,
+  change: Partial<UpdateMoveTasksRequest>,
+): Promise<readonly Sent<MoveTask>[]> {
   const tasks = broker.moveTasks
   const send = audited((_context, _broker, request: UpdateMoveTasksRequest) => tasks.update(request), MOVE_TASK_CHANGE)
   return (await send(context, broker, { topic: queue.name, topicId: queue.topicId, start: undefined, cancelId: '', ...change })).tasks
@@ -114,6 +119,6 @@ function resourceOf(call: Call, name: string): Promise<TopicMetadata> {
   })
 }
 
-function handleOf({ name }: TopicMetadata, { id }: MoveTask): string {
+function handleOf({ name }: TopicMetadata, { id }: Sent<MoveTask>): string {
   return `${id}.${name}`
 }

@@ -52,7 +52,7 @@ function queueWith(time: VirtualTime, { checkLeadership = () => {}, batches = []
     shared: {
       name: { group: 'crew', topic: 'jobs' },
       isNew: () => Promise.resolve(false),
-      call: () => Promise.resolve({ filter: [], waitMs: 0 }),
+      call: () => Promise.resolve({ filter: [], waitMs: 0, permits: undefined }),
       reserve: async () => 0,
       exists: () => true,
     },

@@ -5,6 +5,7 @@
  * is returned only after the end of its lease is committed here. Nothing in this class is stored, so a new coordinator has no usable permits.
  */
 import { TidemarkError } from '../../../../protocol/errors.ts'
+import type { PermitRequest, PermitResponse } from '../../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { RankedQueue } from '../../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { waitAtMost } from '../../../../protocol/retry.ts'
 import type { Runtime } from '../../../../runtime/runtime.ts'
@@ -16,7 +17,7 @@ import { queueKey } from '../../state/queue-records.ts'
 import type { QueueId, QueueRecord, QueueState } from '../../state/queue-state.ts'
 import type { RoundRequest } from '../../state/round.ts'
 import { sharingKey } from '../queue-ranks.ts'
-import { PERMIT_POLL_MS, type PermitRequest, type PermitResponse } from './permit-pool.ts'
+import { PERMIT_POLL_MS } from './permit-pool.ts'
 
 /** For this long after a grant, the partition reuses its permits for further jobs. Then it queues up behind the other partitions. */
 const TURN_MS = 250

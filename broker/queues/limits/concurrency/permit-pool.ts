@@ -5,7 +5,7 @@
  * The holdings are part of the queue's shared state. The order of the waiting partitions is only in memory, and losing it affects only
  * fairness.
  */
-import type { RankedQueue } from '../../../../protocol/gen/tidemark/v1/queue_records.ts'
+import type { PermitRequest, PermitResponse } from '../../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { PermitHolding } from '../../state/queue-state.ts'
 import { QueueRanks, sharingKey } from '../queue-ranks.ts'
 
@@ -17,26 +17,6 @@ const ABSENT_MS = 2.5 * PERMIT_POLL_MS
 
 /** While partitions are waiting, a holding that has not changed for this long is verified. */
 const VERIFY_MS = 2000
-
-/** Replaces a partition's holding with `leasedCount` permits, plus up to `wantedCount` free ones. */
-export interface PermitRequest {
-  /** The partition's queue, if it shares its limits. */
-  readonly member?: RankedQueue | undefined
-  readonly partition: number
-  readonly limit: number
-  readonly leasedCount: number
-  readonly wantedCount: number
-  /** The token of the holding to replace, or 0 if there is none. If the holding has another token, the request has no effect. */
-  readonly token: number
-  readonly nextToken: number
-}
-
-export interface PermitResponse {
-  /** The token of the partition's holding, or 0 if it has none. */
-  readonly token: number
-  /** The permits beyond `leasedCount`. Undefined if the request had the wrong token. */
-  readonly grantedCount?: number | undefined
-}
 
 type Holder = Pick<PermitRequest, 'member' | 'partition'>
 

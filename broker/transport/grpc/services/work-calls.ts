@@ -8,10 +8,10 @@ import { ResponseShare } from '../../../limits/response-memory.ts'
 import { peekJobs } from '../../../queues/operations/describe-queues.ts'
 import { memoryOfJobs } from '../../../queues/operations/job-search.ts'
 import { work } from '../../../queues/operations/queues.ts'
+import { decodeWorkRequest, encodePeekedJobs, encodeWorkResponse } from '../../../queues/operations/work-codec.ts'
 import type { StreamCall } from '../../stream-call.ts'
 import { abortCall, GrpcContext } from '../calls.ts'
 import { LongPollStream, type RequestHandler } from '../long-poll-stream.ts'
-import { decodeWorkRequest, encodePeekedJobs, encodeWorkResponse } from '../../../api/queue-codec.ts'
 import { statusOf } from '../status.ts'
 
 /**

@@ -445,7 +445,11 @@ export interface PurgeQueueStateRequest {
     | boolean
     | undefined;
   /** The gaps in the leader's log, which the metadata may lack. */
-  gaps?: OffsetGaps | undefined;
+  gaps?:
+    | OffsetGaps
+    | undefined;
+  /** Fail instead of discarding a key backlog that may have jobs from `up_to` on. */
+  keepsNewer?: boolean | undefined;
 }
 
 /** The number of discarded jobs. */
@@ -3493,6 +3497,7 @@ function createBasePurgeQueueStateRequest(): PurgeQueueStateRequest {
     logStartOffset: 0,
     includesLeased: undefined,
     gaps: undefined,
+    keepsNewer: undefined,
   };
 }
 
@@ -3521,6 +3526,9 @@ export const PurgeQueueStateRequest: MessageFns<PurgeQueueStateRequest> = {
     }
     if (message.gaps !== undefined) {
       OffsetGaps.encode(message.gaps, writer.uint32(66).fork()).join();
+    }
+    if (message.keepsNewer !== undefined) {
+      writer.uint32(72).bool(message.keepsNewer);
     }
     return writer;
   },
@@ -3600,6 +3608,14 @@ export const PurgeQueueStateRequest: MessageFns<PurgeQueueStateRequest> = {
             }
 
             message.gaps = OffsetGaps.decode(reader, reader.uint32());
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.keepsNewer = reader.bool();
             continue;
           }
         }

@@ -163,7 +163,7 @@ export class JobsDriver {
 
   #summariesOf(topic: string): QueueSummary[] {
     const topicId = this.#cluster.image.topics.get(topic)?.topicId
-    return this.#coordinators.flatMap((coordinator) => coordinator.list({ topicId }).queues)
+    return this.#coordinators.flatMap((coordinator) => coordinator.list({ topicId: topicId ?? '' }).queues)
   }
 
   async #collect(topic: string): Promise<void> {

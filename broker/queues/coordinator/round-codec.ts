@@ -1,28 +1,17 @@
-/** Encodes and decodes the calls from a partition leader to the queue coordinator. */
-import type {
-  DecideJobsRequest,
-  DecideJobsResponse,
-  ListQueueStatesResponse,
-  RescannedRange,
-} from '../../protocol/gen/tidemark/v1/queue_coordinator.ts'
-import type { JobOrder } from '../../protocol/gen/tidemark/v1/queues.ts'
-import { ORDERINGS } from '../../protocol/jobs/queue-policy.ts'
-import type { ScannedRange } from '../queues/state/intake.ts'
-import { NO_TOTALS, type QueueId } from '../queues/state/queue-state.ts'
-import type { QueueListing } from '../queues/coordinator/queue-summary.ts'
-import type { RoundRequest, RoundResponse } from '../queues/state/round.ts'
-import { decodeSettlement, encodeSettlement } from './queue-codec.ts'
+/** Converts between the messages of `Decide` and the types of a round. Only a round that is sent to another node needs this. */
+import type { DecideJobsRequest, DecideJobsResponse, RescannedRange } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
+import type { JobOrder } from '../../../protocol/gen/tidemark/v1/queues.ts'
+import { ORDERINGS } from '../../../protocol/jobs/queue-policy.ts'
+import type { Sent } from '../../records/method.ts'
+import type { ScannedRange } from '../state/intake.ts'
+import type { QueueId } from '../state/queue-state.ts'
+import type { RoundRequest, RoundResponse } from '../state/round.ts'
+import { decodeSettlement, encodeSettlement } from './settlement-codec.ts'
 
-export interface DecideRequest {
-  readonly topic: string
-  readonly place: QueueId
-  readonly request: RoundRequest
-}
-
-export function encodeDecideRequest(topic: string, place: QueueId, request: RoundRequest): DecideJobsRequest {
+export function encodeRound(topic: string, queueId: QueueId, request: RoundRequest): DecideJobsRequest {
   const { leader, calls, scanned, rescanned, hasMixedOrdering = false, logStartOffset, round, policy } = request
   return {
-    ...place,
+    ...queueId,
     topic,
     gaps: request.gaps,
     calls: calls.map(({ worker, settlements, wanted, retirement, retryNow = false, reportsResults = false }) => ({
@@ -77,37 +66,33 @@ function latestKeysOf({ jobs }: ScannedRange): Pick<RescannedRange, 'digests' | 
   return { digests: jobs.map(({ digest = '' }) => digest), redriveDistances }
 }
 
-export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
-  const { group, topic, topicId, partition, calls, seenFrom, seenUpTo, offsets, keys, options, redriveDistances, logStartOffset } = message
+export function decodeRound(message: DecideJobsRequest): RoundRequest {
+  const { calls, seenFrom, seenUpTo, offsets, keys, options, redriveDistances, logStartOffset } = message
   const { leaderEpoch, inheritedEpoch, inheritedUpTo, round, rescanned, hasMixedOrdering, digests, filtered, policy } = message
   const inherited = inheritedEpoch === undefined ? undefined : { epoch: inheritedEpoch, upTo: inheritedUpTo }
   return {
-    topic,
-    place: { group, topicId, partition },
-    request: {
-      calls: calls.map(({ worker, settlements, maxJobs, leaseMs, attemptsMax, retryNow, retirement, reportsStart, reportsResults }) => ({
-        worker,
-        reportsResults,
-        retryNow,
-        retirement,
-        settlements: settlements.map(decodeSettlement),
-        wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart },
-      })),
-      scanned: { ...decodeRange({ from: seenFrom, upTo: seenUpTo, offsets, keys, digests, options, redriveDistances }), filtered },
-      gaps: message.gaps,
-      isDedupeFull: message.isDedupeFull,
-      policy: policy && { ...policy, ordering: ORDERINGS[policy.order as 0 | 1 | 2] ?? 'key' },
-      rescanned: rescanned && decodeRange(rescanned),
-      hasMixedOrdering,
-      fromEnd: message.fromEnd,
-      endOffset: message.endOffset,
-      concurrency: message.concurrency,
-      pool: message.pool,
-      advance: message.advance,
-      logStartOffset,
-      leader: leaderEpoch === undefined ? undefined : { epoch: leaderEpoch, inherited },
-      round,
-    },
+    calls: calls.map(({ worker, settlements, maxJobs, leaseMs, attemptsMax, retryNow, retirement, reportsStart, reportsResults }) => ({
+      worker,
+      reportsResults,
+      retryNow,
+      retirement,
+      settlements: settlements.map(decodeSettlement),
+      wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart },
+    })),
+    scanned: { ...decodeRange({ from: seenFrom, upTo: seenUpTo, offsets, keys, digests, options, redriveDistances }), filtered },
+    gaps: message.gaps,
+    isDedupeFull: message.isDedupeFull,
+    policy: policy && { ...policy, ordering: ORDERINGS[policy.order as 0 | 1 | 2] ?? 'key' },
+    rescanned: rescanned && decodeRange(rescanned),
+    hasMixedOrdering,
+    fromEnd: message.fromEnd,
+    endOffset: message.endOffset,
+    concurrency: message.concurrency,
+    pool: message.pool,
+    advance: message.advance,
+    logStartOffset,
+    leader: leaderEpoch === undefined ? undefined : { epoch: leaderEpoch, inherited },
+    round,
   }
 }
 
@@ -121,27 +106,10 @@ function decodeRange({ from, upTo, offsets, keys, digests, options, redriveDista
   }
 }
 
-export function encodeListing({ queues, filters, loadedShards = [] }: QueueListing): ListQueueStatesResponse {
-  return {
-    queues: queues.map((queue) => ({ ...queue, warnings: [...queue.warnings] })),
-    filters: filters.map((filter) => ({ ...filter, conditions: [...filter.conditions] })),
-    loaded: { partitions: [...loadedShards] },
-  }
-}
-
-export function decodeListing({ queues, filters, loaded }: ListQueueStatesResponse): QueueListing {
-  return { queues: queues.map((queue) => ({ ...queue, totals: queue.totals ?? NO_TOTALS })), filters, loadedShards: loaded?.partitions }
-}
-
-export function encodeDecided({ answers, readyCount, ...status }: RoundResponse): DecideJobsResponse {
+export function encodeDecided({ answers, readyCount, ...status }: RoundResponse): Sent<DecideJobsResponse> {
   return {
     ...status,
-    answers: answers.map(({ lost, blocked = [], cancelled = [], leased }) => ({
-      lost: [...lost],
-      blocked: [...blocked],
-      cancelled: [...cancelled],
-      leases: [...leased],
-    })),
+    answers: answers.map(({ lost, blocked = [], cancelled = [], leased }) => ({ lost, blocked, cancelled, leases: leased })),
     ready: readyCount,
   }
 }
