@@ -155,6 +155,7 @@ export class Broker implements PartitionServices {
   readonly queues: Queues
   /** The share groups of Kafka. */
   readonly shares: ShareGroups
+  readonly deadLetters: DeadLetterPages
   readonly moveTasks: MoveTasks
   readonly schedules: Schedules
   readonly registry: Registry
@@ -243,6 +244,7 @@ export class Broker implements PartitionServices {
     this.groups = this.#add(createCoordinator(this, { ...lease, inquire: (inquiry) => this.transactions.inquire(inquiry) }))
     this.queues = this.#add(new Queues(this, lease))
     this.shares = this.#add(new ShareGroups(runtime, config))
+    this.deadLetters = new DeadLetterPages(this)
     this.moveTasks = new MoveTasks(this)
     this.schedules = this.#add(new Schedules(this, parts.testClock))
     this.registry = this.#add(new Registry(this, lease.isUpToDate))
@@ -271,8 +273,6 @@ export class Broker implements PartitionServices {
     }
     return new Router<RemoteBroker>({ nodeId, sessionTimeoutMs, runtime, view, catchUp: this.catchUp, connect, methods, runLocally })
   }
-
-  readonly retryLetters: DeadLetterPages['retry'] = (request) => DeadLetterPages.of(this).retry(request)
 
   #createStateMemory(): StateMemory {
     return new StateMemory({

@@ -8,11 +8,7 @@ import { type Router, THIS_NODE } from '../records/router.ts'
 import { counted, type Effect, undetermined } from './preview.ts'
 import { countBelow, type Positions, positionsOf, type Reader, type ReadersDeps, readersOf } from './readers.ts'
 
-export interface RemoteLogSizes {
-  describeLogs(topic: string): Promise<readonly { readonly partition: number; readonly sizeBytes: number }[]>
-}
-
-export type SettingsEffectsDeps = { readonly router: Router<RemoteLogSizes> } & ReadersDeps
+export type SettingsEffectsDeps = { readonly router: Router } & ReadersDeps
 
 const TIMEOUT_MS = 2000
 
@@ -140,11 +136,11 @@ async function sizesOf(context: RequestContext, broker: SettingsEffectsDeps, top
   const { name, partitions } = topic
   const sizes = new Map<number, number>()
   const ask = async (nodeId: number): Promise<void> => {
-    const logs = await broker.router.toNode<Awaited<ReturnType<RemoteLogSizes['describeLogs']>>>(THIS_NODE, nodeId, {
+    const logs = await broker.router.toNode<readonly { readonly partition: number; readonly sizeBytes: number }[]>(THIS_NODE, nodeId, {
       kind: 'read',
       timeoutMs: TIMEOUT_MS,
       local: () => describeLogs(context, broker, [name]),
-      remote: (node) => node.describeLogs(name),
+      remote: async (node) => (await node.call('Log/DescribeLogs', { topics: [name] })).partitions,
     })
     for (const { partition, sizeBytes } of logs) if (partitions[partition]?.leader === nodeId) sizes.set(partition, sizeBytes)
   }

@@ -103,7 +103,12 @@ async function prepareQueue(
   if (existingQueue !== wire.ExistingQueue.CONTINUE && (await findQueue(context, broker, queue, [])).queues.length > 0) {
     if (existingQueue !== wire.ExistingQueue.RESET)
       throw invalidRequest(`group ${queue.group} already has a queue on topic ${queue.topic}`, 'NON_EMPTY_GROUP')
-    await resetQueue(context, broker, { ...queue, partitions: [], target: { kind: fromStart ? 'earliest' : 'latest' }, isDryRun: false })
+    await resetQueue(context, broker, {
+      ...queue,
+      partitions: [],
+      target: { $case: fromStart ? 'earliest' : 'latest', value: true },
+      dryRun: false,
+    })
   }
   if (!fromStart) await beginAtEnd(context, broker, { ...queue, worker: WEBHOOK_ADMIN_WORKER })
 }
