@@ -52,16 +52,12 @@ import { Queues } from './queues/queues.ts'
 import { ShareGroups } from './queues/shares/share-groups.ts'
 import { type MethodTable, runMethod } from './records/method.ts'
 import { nodeContext } from './records/node-context.ts'
-import type { Remote as RemoteOfFeatures } from './remote/features.ts'
-import type { Remote as RemoteOfGroups } from './remote/groups.ts'
-import type { Remote as RemoteOfQueues } from './remote/queues.ts'
 import { writeDelayed } from './schedules/operations/delayed-writes.ts'
 import { Decoder } from './schemas/decoder.ts'
 import { Encoder } from './schemas/encoder.ts'
 import { AppendOrder } from './records/append-order.ts'
 import { OffsetLookups } from './records/offset-lookups.ts'
 import { ProducerPool } from './records/producer-pool.ts'
-import type { RemoteNode } from './records/remote-node.ts'
 import { Router, type RouterParts } from './records/router.ts'
 import type { NewRecord, WrittenRecord } from './records/topic-writer.ts'
 import { Retention } from './retention/retention.ts'
@@ -74,9 +70,6 @@ import type { GroupParticipant, QueueParticipant } from './transactions/particip
 import { Transactions } from './transactions/transactions.ts'
 import type { MarkerReceiver } from './transactions/write-markers.ts'
 import { Webhooks } from './webhooks/webhooks.ts'
-
-/** Every operation that this node calls on another one. */
-export type RemoteBroker = RemoteNode & RemoteOfQueues & RemoteOfGroups & RemoteOfFeatures
 
 /**
  * The node-wide memory budget for unsent fetch responses, as a multiple of the maximum response size (`limits.fetch_bytes`). While the
@@ -113,7 +106,7 @@ export interface BrokerParts {
   /** Replaces the object stores that `archive.url` and restores name. */
   readonly openStore?: OpenStore | undefined
   readonly openSource: OpenSource
-  readonly connect: RouterParts<RemoteBroker>['connect']
+  readonly connect: RouterParts['connect']
   readonly methods: MethodTable<Broker>
   readonly lease: CoordinatorLease
   readonly testClock?: { readonly offsetMs: number } | undefined
@@ -170,7 +163,7 @@ export class Broker implements PartitionServices {
   readonly exchanges: Exchanges
   readonly archive: Archive
   readonly pendingLogins: PendingExchanges
-  readonly router: Router<RemoteBroker>
+  readonly router: Router
   readonly openSource: OpenSource
   readonly purgatory: Purgatory
   readonly producerIds: ProducerIds
@@ -266,12 +259,12 @@ export class Broker implements PartitionServices {
     return feature
   }
 
-  #createRouter({ config: { nodeId, sessionTimeoutMs }, runtime, view, connect, methods }: BrokerParts): Router<RemoteBroker> {
-    const runLocally: RouterParts<RemoteBroker>['runLocally'] = (name, caller, request) => {
+  #createRouter({ config: { nodeId, sessionTimeoutMs }, runtime, view, connect, methods }: BrokerParts): Router {
+    const runLocally: RouterParts['runLocally'] = (name, caller, request) => {
       const context = { ...nodeContext(this, 'local calls', caller), clientId: caller.clientId, isForwarded: true }
       return runMethod(methods[name], context, this, request)
     }
-    return new Router<RemoteBroker>({ nodeId, sessionTimeoutMs, runtime, view, catchUp: this.catchUp, connect, methods, runLocally })
+    return new Router({ nodeId, sessionTimeoutMs, runtime, view, catchUp: this.catchUp, connect, methods, runLocally })
   }
 
   #createStateMemory(): StateMemory {

@@ -58,7 +58,7 @@ export interface Target extends TopicPartition {
   readonly topicId?: string | undefined
 }
 
-export interface RoutedCall<Result, Remote = unknown> {
+export interface RoutedCall<Result> {
   readonly kind: CallKind
   readonly permissions?: readonly Permission[]
   /** Timeout of one forwarded attempt. */
@@ -66,10 +66,10 @@ export interface RoutedCall<Result, Remote = unknown> {
   /** The partitions that the node must lead. `toLeader` sets this itself. */
   readonly partitions?: readonly TopicPartition[]
   local(): Result | Promise<Result>
-  remote(node: RemoteNode & Remote): Promise<Result>
+  remote(node: RemoteNode): Promise<Result>
 }
 
-export interface RetriedCall<Result, Remote = unknown> extends RoutedCall<Result, Remote> {
+export interface RetriedCall<Result> extends RoutedCall<Result> {
   /** How long to keep retrying. The default is a single attempt, for callers that do their own retries. */
   readonly retryMs?: number
   /** Called when an attempt has failed but may have taken effect. */
@@ -89,30 +89,26 @@ interface ForwardedCall {
   handover?: Timer
 }
 
-export interface RouterParts<Remote> {
+export interface RouterParts {
   readonly nodeId: number
   readonly sessionTimeoutMs: number
   readonly runtime: RetryRuntime
   readonly view: MetadataView
   readonly catchUp: Pick<MetadataCatchUp, 'ensurePartitions'>
-  readonly connect: (hop: Hop) => RemoteNode & Remote
+  readonly connect: (hop: Hop) => RemoteNode
   readonly methods: Readonly<Record<MethodName, { readonly kind?: CallKind }>>
   /** Runs a method on this node as if another node had forwarded it. */
   readonly runLocally: (name: MethodName, caller: Caller, request: unknown) => Promise<unknown>
 }
 
-/**
- * Routes calls to partition leaders. `Remote` declares the operations that a feature calls on other nodes, in addition to those of
- * `RemoteNode`.
- */
-export class Router<Remote = unknown> {
+export class Router {
   /** The expected time to replace a crashed leader. A call that is retried for this long survives a failover. */
   readonly failoverMs: number
-  readonly #parts: RouterParts<Remote>
+  readonly #parts: RouterParts
   readonly #inFlight = new Set<ForwardedCall>()
   #isStopping = false
 
-  constructor(parts: RouterParts<Remote>) {
+  constructor(parts: RouterParts) {
     this.#parts = parts
     this.failoverMs = failoverMsOf(parts)
     parts.view.subscribe(() => {
@@ -143,7 +139,7 @@ export class Router<Remote = unknown> {
   }
 
   /** Like `callLeader`, for the calls on the path of every record or job, which are converted to messages only if they are forwarded. */
-  async toLeader<Result>(caller: Caller, target: Target, call: RetriedCall<Result, Remote>): Promise<Result> {
+  async toLeader<Result>(caller: Caller, target: Target, call: RetriedCall<Result>): Promise<Result> {
     let mayHaveApplied = false
     const attempt = async (): Promise<Result> => {
       if (this.#leaderOf(target) === undefined) await this.#parts.catchUp.ensurePartitions(target.topic, [target])
@@ -180,7 +176,7 @@ export class Router<Remote = unknown> {
    * Runs `call` once on the given node, without retries. Calls for several partitions use this directly, because their partitions must be
    * regrouped by leader before a retry.
    */
-  async toNode<Result>(caller: Caller, nodeId: number, call: RoutedCall<Result, Remote>): Promise<Result> {
+  async toNode<Result>(caller: Caller, nodeId: number, call: RoutedCall<Result>): Promise<Result> {
     const { kind, permissions = [] } = call
     const isLocal = nodeId === this.#parts.nodeId
     try {
@@ -283,7 +279,7 @@ export class Router<Remote = unknown> {
       call.handover ??= runtime.timers.after(HANDOVER_MS, end)
   }
 
-  async #forward<Result>({ access, clientId, signal }: Caller, nodeId: number, call: RoutedCall<Result, Remote>): Promise<Result> {
+  async #forward<Result>({ access, clientId, signal }: Caller, nodeId: number, call: RoutedCall<Result>): Promise<Result> {
     const { connect, view } = this.#parts
     const abort = linkAbort(call.kind === 'read' ? signal : undefined)
     const forwarded: ForwardedCall = { nodeId, partitions: call.partitions ?? [], abort }

@@ -4,18 +4,14 @@ import type { PeerAddress, PeerChannels } from '../../../controller/peers/peer-c
 import { fromErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { logService } from '../../../protocol/grpc/log-codec.ts'
-import type { RemoteBroker } from '../../broker.ts'
 import type { Hop, RemoteNode } from '../../records/remote-node.ts'
 import { CODECS } from './codecs.ts'
 import { decodeListOffsetsResults, encodeFetchRequest, encodeListOffsetsRequest, encodeProduceRequest } from '../../api/log-codec.ts'
 import { type NodeCallStreams, STREAMED_NODE_METHODS } from './node-call-streams.ts'
-import * as features from '../../remote/features.ts'
-import * as groups from '../../remote/groups.ts'
-import * as queues from '../../remote/queues.ts'
 
 type Send = <Request, Response>(method: MethodDefinition<Request, Response>, request: Request) => Promise<Response>
 
-export function remoteNode(hop: Hop, address: PeerAddress | undefined, channels: PeerChannels, streams?: NodeCallStreams): RemoteBroker {
+export function remoteNode(hop: Hop, address: PeerAddress | undefined, channels: PeerChannels, streams?: NodeCallStreams): RemoteNode {
   const { nodeId, ...options } = hop
   const send: Send = async (method, request) => {
     if (address === undefined) throw new TidemarkError('UNAVAILABLE', `node ${nodeId} has no known address`, { outcome: 'failed' })
@@ -26,13 +22,7 @@ export function remoteNode(hop: Hop, address: PeerAddress | undefined, channels:
       address !== undefined && STREAMED_NODE_METHODS.includes(name) ? streams?.call(address, CODECS[name], request, hop) : undefined
     return (streamed ?? send(CODECS[name], request)) as never
   }
-  return {
-    call,
-    ...recordCalls(send, nodeId),
-    ...queues.remoteCalls(call, nodeId),
-    ...groups.remoteCalls(call),
-    ...features.remoteCalls(call),
-  }
+  return { call, ...recordCalls(send, nodeId) }
 }
 
 /** These calls use the zero-copy codecs of `logService` instead of the generated ones. */

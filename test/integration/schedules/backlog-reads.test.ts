@@ -15,7 +15,7 @@ const HOUR_MS = 3_600_000
 function failFirstWrites(topic: string) {
   const toLeader = Reflect.get(Router.prototype, 'toLeader')
   const failed = new Set<number>()
-  return vi.spyOn(Router.prototype, 'toLeader').mockImplementation(async function (this: Router<never>, caller, target, call) {
+  return vi.spyOn(Router.prototype, 'toLeader').mockImplementation(async function (this: Router, caller, target, call) {
     if (target.topic !== topic || failed.has(target.partition)) return toLeader.call(this, caller, target, call)
     await setTimeout(50 * failed.add(target.partition).size)
     throw new TidemarkError('NOT_LEADER')
