@@ -50,9 +50,7 @@ type Use = (link: NodeLifecycle, world: TestWorld) => Promise<unknown>
 
 const live: Use = async (link) => {
   await link.open(() => Promise.reject(new Error('no controller')))
-  await link.join({
-    listening: [{ host: 'n1', port: 9092 }],
-    cleanShutdownEpoch: 0,
+  await link.join([{ host: 'n1', port: 9092 }], 0, {
     wantFence: () => false,
     diskMissingBytes: () => undefined,
     takeSyncMs: () => undefined,
