@@ -16,7 +16,6 @@ import {
   isTransactional,
   patchBatch,
   readBatchSize,
-  readProducerId,
   TRANSACTIONAL_BIT,
   updateChecksum,
 } from '../../protocol/records/batch-header.ts'
@@ -26,7 +25,6 @@ import { buildMarker, NO_TRANSACTION_NUMBER } from '../../protocol/records/contr
 import { readVarint } from '../../protocol/records/varint.ts'
 import { emptyBatch } from '../partitions/gap-batches.ts'
 import { convertMessage } from './legacy-messages.ts'
-import { localIdOf, replaceProducerId } from './producer-id.ts'
 import { withValidTimestamps } from './timestamps.ts'
 
 /** Batches grow when they are decoded. The remaining ones are fetched again. */
@@ -34,13 +32,6 @@ const CONVERTED_BYTES_MAX = 16 * 1024 * 1024
 
 /** A filler cannot occupy more offsets. In practice, only a restore of the source leaves a wider gap. */
 export const FILLER_OFFSETS_MAX: number = 2 ** 31 - 1
-
-/** Like `readSourceBatches`, but gives each producer its usual local id, which modifies `records`. */
-export function importBatches(records: Buffer): Buffer[] {
-  const batches = readSourceBatches(records)
-  for (const batch of batches) if (readProducerId(batch) >= 0) replaceProducerId(batch, localIdOf(readProducerId(batch)))
-  return batches
-}
 
 /** Returns the complete batches in `records`, with the source's producer ids. Throws `CORRUPT_BATCH` or a codec error if one is invalid. */
 export function readSourceBatches(records: Buffer): Buffer[] {

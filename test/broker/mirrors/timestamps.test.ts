@@ -1,7 +1,7 @@
 /** Timestamps that Kafka accepts, but that are not in the range of a `Date`. */
 import { crc32 } from 'node:zlib'
 import { expect, it } from 'vitest'
-import { importBatches } from '../../../broker/mirrors/batches.ts'
+import { readSourceBatches } from '../../../broker/mirrors/batches.ts'
 import { COMPRESSIONS, type CompressionName, codecNumber, compress } from '../../../protocol/compression/compression.ts'
 import {
   AT,
@@ -47,11 +47,11 @@ async function batchOf(timestamps: bigint[], codec: CompressionName = 'none', ho
 }
 
 async function expectImported(stored: Buffer, timestamps: number[]): Promise<Buffer> {
-  const [batch] = importBatches(stored) as [Buffer]
+  const [batch] = readSourceBatches(stored) as [Buffer]
   const records = (await readRecords(batch)).map(({ offset, value, timestampMs }) => [offset, value?.[0], timestampMs])
   expect(records).toEqual(timestamps.map((timestampMs, at) => [at, at, timestampMs]))
   expect(readMaxTimestamp(batch)).toBe(Math.max(...timestamps))
-  expect(importBatches(Buffer.from(batch))).toEqual([batch])
+  expect(readSourceBatches(Buffer.from(batch))).toEqual([batch])
   return batch
 }
 
@@ -70,7 +70,7 @@ it('finds one that the header of a batch with log append time does not show', as
   const [odd, usual] = [await batchOf([MILLIS, NANOS], 'gzip'), await batchOf([MILLIS, MILLIS], 'gzip')]
   for (const batch of [odd, usual]) stampAppendTime(batch, 0, NOW + 7)
   await expectImported(odd, [NOW + 7, NOW + 7])
-  expect(importBatches(Buffer.from(usual))).toEqual([usual])
+  expect(readSourceBatches(Buffer.from(usual))).toEqual([usual])
 })
 
 it('removes one from a message in format 1', async () => {
@@ -82,7 +82,7 @@ it('removes one from a message in format 1', async () => {
 
 it('does not give a corrupt batch a new checksum', async () => {
   const stored = await batchOf([NANOS])
-  expect(() => importBatches(stored.fill(9, stored.length - 2, stored.length - 1))).toThrow(
+  expect(() => readSourceBatches(stored.fill(9, stored.length - 2, stored.length - 1))).toThrow(
     expect.objectContaining({ code: 'CORRUPT_BATCH' }),
   )
 })

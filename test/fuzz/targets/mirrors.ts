@@ -1,6 +1,7 @@
 /** Fuzz targets for the data that a mirror receives from its source. */
 import { crc32, gzipSync } from 'node:zlib'
-import { importBatches } from '../../../broker/mirrors/batches.ts'
+import { readSourceBatches } from '../../../broker/mirrors/batches.ts'
+import { localIdOf, replaceProducerId } from '../../../broker/mirrors/producer-id.ts'
 import type { Source } from '../../../broker/mirrors/source.ts'
 import { APIS, APIS_BY_KEY, type Api } from '../../../broker/transport/kafka/apis.ts'
 import { codecOf, type Draft, type Fields } from '../../../broker/transport/kafka/schema.ts'
@@ -14,6 +15,7 @@ import {
   isControl,
   MIRRORED_PRODUCER_ID_MIN,
   readBatchSize,
+  readProducerId,
   updateChecksum,
 } from '../../../protocol/records/batch-header.ts'
 import { checkedHeader } from '../../../protocol/records/batch-reader.ts'
@@ -48,12 +50,13 @@ function repairChecksums(input: Buffer): Buffer {
 }
 
 function runImport(input: Buffer): void {
-  for (const batch of importBatches(Buffer.from(input))) {
+  for (const batch of readSourceBatches(Buffer.from(input))) {
     try {
+      if (readProducerId(batch) >= 0) replaceProducerId(batch, localIdOf(readProducerId(batch)))
       const { producerId, attributes } = checkedHeader(batch, {})
       must(producerId < 0 || Math.floor(producerId / MIRRORED_PRODUCER_ID_MIN) === 1, 'its producer id can be a local one')
       must(!isControl(attributes) || readMarker(batch) !== undefined, 'the log does not recognize the marker')
-      must(importBatches(Buffer.from(batch))[0]?.equals(batch), 'a second mirror would change it')
+      must(readSourceBatches(Buffer.from(batch))[0]?.equals(batch), 'a second mirror would change it')
     } catch (error) {
       throw new Finding(`an imported batch is invalid: ${String(error)}`)
     }
