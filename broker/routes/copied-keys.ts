@@ -5,6 +5,7 @@
  * The target is the only durable store. The set may include keys that are no longer there, which only causes redundant tombstones.
  */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
 import { readLastOffset } from '../../protocol/records/batch-header.ts'
 import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { nextTurn } from '../../runtime/turns.ts'
@@ -14,12 +15,10 @@ import { isCopyFrom } from './origin.ts'
 import type { RouteServices } from './services.ts'
 
 /** This many keys take 64 MiB. */
-export const KEYS_MAX = 6_000_000
+const KEYS_MAX = 6_000_000
 
 export class CopiedKeys {
   readonly targetId: string
-  /** True if a key did not fit. Its deletion will not reach the target. */
-  isIncomplete = false
   readonly #broker: RouteServices
   readonly #source: string
   readonly #keys: KeySet
@@ -47,8 +46,11 @@ export class CopiedKeys {
     return this.#keys.has(key)
   }
 
-  add(key: Buffer): void {
-    if (!this.#keys.add(key)) this.isIncomplete = true
+  /** Returns the error that blocks the route if the key does not fit, because its deletion would not reach the target. */
+  add(key: Buffer): TidemarkError | undefined {
+    if (this.#keys.add(key)) return undefined
+    const message = `a filtered route cannot track more than ${KEYS_MAX} keys in a compacted target; split them between several routes and targets`
+    return new TidemarkError('LIMIT_EXCEEDED', message)
   }
 
   /** Adds the keys that the target has received since the last call. Call it after loading positions that another node may have moved. */
@@ -71,6 +73,9 @@ export class CopiedKeys {
   }
 
   #addCopies(records: readonly RecordView[]): void {
-    for (const { key, value, headers } of records) if (key !== null && value !== null && isCopyFrom(this.#source, headers)) this.add(key)
+    for (const { key, value, headers } of records) {
+      const error = key !== null && value !== null && isCopyFrom(this.#source, headers) ? this.add(key) : undefined
+      if (error !== undefined) throw error
+    }
   }
 }

@@ -75,11 +75,6 @@ export class Copier {
     this.finished = this.#run()
   }
 
-  /** Whether the route has copied more keys than it can track. */
-  get hasUntrackedKeys(): boolean {
-    return this.#copiedKeys?.isIncomplete === true
-  }
-
   /** Notifies the copier that its topics or its owner's permissions may have changed. */
   wake(): void {
     this.errors.endBackoffs()

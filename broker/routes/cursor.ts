@@ -126,7 +126,8 @@ export class Cursor {
           const message = `the target refuses the record at offset ${offset} of ${name}: ${error.message}`
           return { accepted, copied, filtered, refused: { offset, error: new TidemarkError(error.code, message) } }
         }
-        if (key !== null && copy.value !== null) copiedKeys?.add(key)
+        const untracked = key !== null && copy.value !== null ? copiedKeys?.add(key) : undefined
+        if (untracked !== undefined) return { accepted, copied, filtered, refused: { offset, error: untracked } }
         accepted.push(copy)
       }
       if (isMatch) copied++

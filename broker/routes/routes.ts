@@ -5,7 +5,6 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { RoutePartitionError } from '../../protocol/gen/tidemark/v1/route_coordinator.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
-import { KEYS_MAX } from './copied-keys.ts'
 import { Copier } from './copier.ts'
 import { blockedReason } from './permissions.ts'
 import { NO_COUNTS, type RouteCounts } from './position.ts'
@@ -62,7 +61,7 @@ export class Routes {
       const { name } = route
       const error =
         blockedReason(guard, view.image, route) ?? this.#startErrors.get(route) ?? this.#copiers.get(name)?.errors.blocked[0]?.message
-      const [tableHazard] = [...tableHazards(view.image, route), ...this.warningsOf(name)]
+      const [tableHazard] = tableHazards(view.image, route)
       const { paused } = groupConfigOf(view.image, name)
       return { ...(this.#totals.get(name) ?? NO_TOTALS), route, tableHazard, error: paused ? undefined : error }
     })
@@ -70,12 +69,6 @@ export class Routes {
 
   errorsOf(name: string): RoutePartitionError[] {
     return this.#copiers.get(name)?.errors.blocked.map((error) => ({ name, ...error })) ?? []
-  }
-
-  /** The warnings about a route that only this node knows. */
-  warningsOf(name: string): string[] {
-    if (this.#copiers.get(name)?.hasUntrackedKeys !== true) return []
-    return [`the target has more than ${KEYS_MAX} keys, so some remain there after they are deleted or stop matching; split the route`]
   }
 
   /** Resolves when the stopped copiers of the route, or of all routes, have ended their transactions, or after `maxMs`. */

@@ -32,10 +32,6 @@ export async function listRoutes({ access }: RequestContext, broker: ReportDeps,
   const reports = await collectReports(broker, name)
   const offsets = new Map(reports.flatMap(({ coordinated }) => coordinated.map((one) => [one.name, one.offsets] as const)))
   const errors = new Map(reports.flatMap((report) => report.errors.map((one) => [`${one.partition} ${one.name}`, one.message] as const)))
-  const reported = Map.groupBy(
-    reports.flatMap(({ warnings }) => warnings),
-    (warning) => warning.name,
-  )
   const positions = routes.flatMap((route) => positionsOf(broker, route, offsets.get(route.name)))
   const logs = await lookUpPositions(
     broker,
@@ -53,7 +49,7 @@ export async function listRoutes({ access }: RequestContext, broker: ReportDeps,
     const unavailable = offsets.has(route.name) ? '' : `the coordinator of group ${route.name} is unavailable`
     const error = blockedReason(broker.guard, image, route) ?? partitions.find((one) => one.error !== '')?.error ?? unavailable
     const lost = partitions.reduce((sum, partition) => sum + partition.lost, 0)
-    const warnings = [...tableWarnings(image, route, lost), ...new Set(reported.get(route.name)?.map(({ message }) => message))]
+    const warnings = tableWarnings(image, route, lost)
     const { paused } = groupConfigOf(image, route.name)
     return { name: route.name, source, target, filter, owner, paused, error, partitions, warnings }
   })

@@ -39,7 +39,7 @@ export async function reportRoutes(broker: ReportDeps, request: ReportRoutesRequ
   return {
     coordinated: names.flatMap((name) => coordinatedRoute(broker, name) ?? []),
     errors: names.flatMap((name) => routes.errorsOf(name)),
-    warnings: names.flatMap((name) => routes.warningsOf(name).map((message) => ({ name, message }))),
+    warnings: [],
   }
 }
 

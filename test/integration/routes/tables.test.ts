@@ -1,5 +1,6 @@
 /** Routes between compacted topics: a table of the target equals the filtered table of the source, or the route has a warning. */
-import { beforeAll, describe, expect, it } from 'vitest'
+import { beforeAll, describe, expect, it, vi } from 'vitest'
+import { KeySet } from '../../../broker/routes/key-set.ts'
 import { type Tidemark, topic } from '../../../client/index.ts'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
 import { ORIGIN, recordsOf, untilRoute } from './route-support.ts'
@@ -55,6 +56,19 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const tombstones = (await recordsOf(tm, to)).filter(({ value }) => value === null)
     expect(tombstones.map(({ key }) => String(key)).sort()).toEqual(['deleted', 'later', 'moved'])
     expect(new Set(tombstones.flatMap(({ headers }) => [...headers].map(([name]) => name)))).toEqual(new Set([ORIGIN]))
+  })
+
+  it('blocks instead of copying a key whose deletion it could not track', async () => {
+    const { from, to } = await tablesOf('full')
+    await tm.admin.routes.create('full', { from, to, filter })
+    {
+      using _full = vi.spyOn(KeySet.prototype, 'add').mockReturnValue(false)
+      await write(from, { extra: EU })
+      await untilRoute(tm, 'full', { state: 'blocked', copied: 0, error: expect.stringContaining('6000000 keys') })
+      expect(await health()).toMatch(/ROUTE_BLOCKED.*route full /)
+    }
+    await write(from, { extra: US }, 'full')
+    expect(await contentsOf(to)).toEqual({})
   })
 
   it('starts at the beginning only between two tables, and can be created again', async () => {

@@ -65,6 +65,7 @@ export interface ReportRoutesRequest {
 export interface ReportRoutesResponse {
   coordinated: CoordinatedRoute[];
   errors: RoutePartitionError[];
+  /** Only version 0.4.0 sends and reads these. */
   warnings: RouteWarning[];
 }
 
