@@ -62,6 +62,7 @@ export async function createRoute(
     const start = startOf(logs, fromStart || (!fromEnd && tablesOf(broker.view.image, request) !== undefined))
     const routeId = broker.runtime.random.bytes(ROUTE_ID_BYTES).toString('hex')
     const after = { name, routeId, source, target, filter, ...start, ...ownerOf(context) }
+    if (request.paused === true) await setPaused(broker, name, true)
     await broker.controller.send('alterRoute', { name, before: undefined, after }, context).catch(recheckLoop)
     return true
   })

@@ -68,9 +68,9 @@ export async function createWebhook(
   await broker.catchUp.ensureTopics([topic])
   if (!broker.view.image.topics.has(topic)) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
   const given = request.secret === '' ? undefined : parseSecret(request.secret)
-  checkSettings(broker, settings)
   return retryOnConflict(async () => {
     const existing = await findWebhook(broker, name)
+    checkSettings(broker, settings, existing)
     if (existing !== undefined) {
       if (isSame(existing, settings))
         return { subscription: redact(existing), secret: given?.equals(existing.secret) ? formatSecret(given) : '' }
@@ -88,6 +88,7 @@ export async function createWebhook(
       resumedMs: 0,
       ...ownerOf(context),
     }
+    if (request.paused === true) await setPaused(broker, name, true)
     await broker.controller.send('alterPush', { name, before: undefined, after: created }, context)
     return { subscription: redact(created), secret: formatSecret(created.secret) }
   })
@@ -124,9 +125,9 @@ export async function validateWebhook(
   const { name, headers } = settings
   authorize(context.access, webhookPermissions(settings))
   validateGroupId(name)
-  checkSettings(broker, settings)
   const given = request.secret === '' ? undefined : parseSecret(request.secret)
   const existing = await findWebhook(broker, name)
+  checkSettings(broker, settings, existing)
   if (existing === undefined) {
     await precheckGroup(broker, 'webhook', name)
     return { changedHeaders: [], secretChanged: false }
@@ -166,7 +167,7 @@ export async function updateWebhook(
   broker.checkServing()
   const after = await change(context, broker, request.name, (before) => {
     const changed = updated(broker, before, request)
-    checkSettings(broker, changed)
+    checkSettings(broker, changed, before)
     return { ...changed, ...(request.takeOwnership === true ? ownerOf(context) : ownerAfterUpdate(context, broker, before, changed)) }
   })
   return { subscription: redact(after) }
@@ -329,11 +330,14 @@ async function findWebhook(broker: WebhookOperationDeps, name: string): Promise<
 }
 
 /** Validates the settings now, because during delivery there is no caller to report an error to. */
-function checkSettings({ config }: WebhookOperationDeps, { url, filter, headers, ...numbers }: wire.PushSubscription): void {
+function checkSettings({ config }: WebhookOperationDeps, settings: wire.PushSubscription, stored: StoredSubscription | undefined): void {
+  const { url, filter, headers, ...numbers } = settings
   if (url.length > URL_LENGTH_MAX)
     throw invalidRequest(`the webhook URL has ${url.length} characters, at most ${URL_LENGTH_MAX} are allowed`)
   new Destinations(config.pushAllow).check(url)
   new Filter(filter)
+  // Earlier versions stored conditions that are now refused, such as `key==c1`. The webhook keeps those, and they match literally.
+  Filter.from(filter.filter((condition) => stored?.filter.includes(condition) !== true))
   const entries = Object.entries(headers)
   if (entries.length > HEADERS_MAX) throw invalidRequest(`the webhook has ${entries.length} headers, at most ${HEADERS_MAX} are allowed`)
   for (const [name, value] of entries) checkHeader(name, value)

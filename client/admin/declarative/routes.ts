@@ -1,6 +1,7 @@
 /** Reads and plans the `routes` section. */
 import { validateGroupId } from '../../../protocol/naming/names.ts'
 import { findPath, routesByTarget } from '../../../protocol/jobs/route-paths.ts'
+import { change } from '../changes.ts'
 import { RouteAdmin, type RouteDescription } from '../route-admin.ts'
 import { PushAdmin } from '../webhook-admin.ts'
 import type { Field } from './field.ts'
@@ -71,10 +72,19 @@ function stepOf(planner: Planner, desired: DesiredRoute, current: RouteDescripti
   const fields = [...(current === undefined ? created : []), ...filtering, ...pausing]
   if (fields.length === 0) return undefined
   const admin = new RouteAdmin(client)
+  const creation = {
+    name,
+    source: from,
+    target: to,
+    filter: [...filter],
+    fromStart: start === 'earliest',
+    fromEnd: start === 'latest',
+    paused,
+  }
   return {
     changes: [{ action: current ? 'update' : 'create', kind: 'route', name, fields, warnings }],
     async run() {
-      if (current === undefined) await admin.create(name, { from, to, filter, start, ...call })
+      if (current === undefined) await change(client, 'createRoute', creation, call)
       if (pausing.length > 0 && paused === true) await admin.pause(name, call)
       if (current !== undefined && filtering.length > 0) await admin.update(name, { filter, ...call })
       if (pausing.length > 0 && paused === false) await admin.resume(name, call)

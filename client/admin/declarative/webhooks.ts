@@ -53,9 +53,10 @@ async function creationStep(planner: Planner, desired: DesiredWebhook): Promise<
   return {
     changes: [{ action: 'create', kind: 'webhook', name, fields, warnings }],
     async run() {
-      const created = await client.call('createSubscription', { subscription, secret, fromStart }, call)
+      const created = await client.call('createSubscription', { subscription, secret, fromStart, paused }, call)
       if (secret !== '' && created.secret === '')
         throw new TidemarkError('SUBSCRIPTION_ALREADY_EXISTS', `webhook ${name} was created concurrently with another signing secret`)
+      // The webhook is not paused yet if it was created concurrently, or by a node of version 0.4.0.
       if (paused === true) await new PushAdmin(client).pause(name, call)
     },
   }

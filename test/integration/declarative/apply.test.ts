@@ -1,4 +1,6 @@
-import { beforeAll, describe, expect, it } from 'vitest'
+import { beforeAll, describe, expect, it, vi } from 'vitest'
+import { RouteAdmin } from '../../../client/admin/route-admin.ts'
+import { PushAdmin } from '../../../client/admin/webhook-admin.ts'
 import { type Configuration, json, topic } from '../../../client/index.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
 import { everyKind, failureOf, problemsOf, secretOf, SETTINGS, URL } from './support.ts'
@@ -32,6 +34,21 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       routes: { 'a-route': { from: 'a-in', to: 'a-out', filter: ['key=b', 'key=a'] } },
     }
     expect((await admin.diff(equivalent)).changes).toEqual([])
+  })
+
+  it('a webhook or route with `paused: true` is paused from its creation on', async () => {
+    const { admin } = cluster.tm
+    using _lostRoutePause = vi.spyOn(RouteAdmin.prototype, 'pause').mockResolvedValue()
+    using _lostWebhookPause = vi.spyOn(PushAdmin.prototype, 'pause').mockResolvedValue()
+    await admin.apply({
+      topics: { 'held-in': {}, 'held-out': {} },
+      webhooks: { 'held-hook': { topic: 'held-in', url: URL, paused: true } },
+      routes: { 'held-route': { from: 'held-in', to: 'held-out', paused: true } },
+    })
+    expect([await admin.push.describe('held-hook'), await admin.routes.describe('held-route')]).toMatchObject([
+      { paused: true },
+      { state: 'paused' },
+    ])
   })
 
   it('updates in place, keeps what is omitted, resets with null, and warns about lost records and moved keys', async () => {

@@ -1,5 +1,6 @@
 /** Creating, updating and deleting webhooks, and validation of their settings. */
-import { afterEach, describe, expect, it } from 'vitest'
+import { afterEach, describe, expect, it, vi } from 'vitest'
+import { Filter } from '../../../protocol/records/filter.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { call, post, via } from '../http/http-support.ts'
 import { SECURED_CLUSTER, shareCluster, TOPOLOGIES } from '../topologies.ts'
@@ -29,6 +30,22 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       status: 409,
       body: { message: expect.stringContaining('billing already exists with different settings') },
     })
+  })
+
+  it('a filter that would match nothing is refused, unless the webhook already has it', async () => {
+    const cluster = shared()
+    await webhookOn(cluster)
+    const { push } = cluster.tm.admin
+    const settings = { topic: 'orders', url: (await Receiver.start()).url, filter: ['key==c1'] }
+    await expect(push.create('billing', settings)).rejects.toThrow('the only operator is =')
+    {
+      using _likeEarlierVersions = vi.spyOn(Filter, 'from').mockReturnValue(new Filter([]))
+      await push.create('billing', settings)
+    }
+    await push.create('billing', settings)
+    await push.update('billing', { attempts: 3 })
+    await push.update('billing', { filter: ['key==c1', 'key=c2'] })
+    await expect(push.update('billing', { filter: ['key==c1', 'key==c2'] })).rejects.toThrow('"key==c2"')
   })
 
   it('invalid settings are rejected immediately, with the reason', async () => {

@@ -72,7 +72,11 @@ export interface CreateSubscriptionRequest {
    * Applies if the group already has a queue on the topic, as after a webhook was deleted. Default: CONTINUE. Version 0.4.0 ignores it.
    * A node below feature level 9 ignores it, so first check the level of every node with DescribeCluster.
    */
-  existingQueue?: ExistingQueue | undefined;
+  existingQueue?:
+    | ExistingQueue
+    | undefined;
+  /** Creates the webhook paused. An existing webhook is left as it is. Version 0.4.0 ignores it. */
+  paused?: boolean | undefined;
 }
 
 /** Returned when the webhook is durable. */
@@ -456,7 +460,7 @@ export const PushSubscription_HeadersEntry: MessageFns<PushSubscription_HeadersE
 };
 
 function createBaseCreateSubscriptionRequest(): CreateSubscriptionRequest {
-  return { subscription: undefined, secret: "", fromStart: false, existingQueue: undefined };
+  return { subscription: undefined, secret: "", fromStart: false, existingQueue: undefined, paused: undefined };
 }
 
 export const CreateSubscriptionRequest: MessageFns<CreateSubscriptionRequest> = {
@@ -472,6 +476,9 @@ export const CreateSubscriptionRequest: MessageFns<CreateSubscriptionRequest> = 
     }
     if (message.existingQueue !== undefined) {
       writer.uint32(32).int32(message.existingQueue);
+    }
+    if (message.paused !== undefined) {
+      writer.uint32(40).bool(message.paused);
     }
     return writer;
   },
@@ -519,6 +526,14 @@ export const CreateSubscriptionRequest: MessageFns<CreateSubscriptionRequest> = 
             }
 
             message.existingQueue = reader.int32() as any;
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.paused = reader.bool();
             continue;
           }
         }

@@ -23,6 +23,8 @@ export interface CreateRouteRequest {
   fromStart: boolean;
   /** Copy only new records, even between two compacted topics. */
   fromEnd: boolean;
+  /** Creates the route paused. An existing route is left as it is. Version 0.4.0 ignores it. */
+  paused?: boolean | undefined;
 }
 
 /** Returned when the route is durable. */
@@ -126,7 +128,7 @@ export interface DeleteRouteResponse {
 }
 
 function createBaseCreateRouteRequest(): CreateRouteRequest {
-  return { name: "", source: "", target: "", filter: [], fromStart: false, fromEnd: false };
+  return { name: "", source: "", target: "", filter: [], fromStart: false, fromEnd: false, paused: undefined };
 }
 
 export const CreateRouteRequest: MessageFns<CreateRouteRequest> = {
@@ -148,6 +150,9 @@ export const CreateRouteRequest: MessageFns<CreateRouteRequest> = {
     }
     if (message.fromEnd !== false) {
       writer.uint32(48).bool(message.fromEnd);
+    }
+    if (message.paused !== undefined) {
+      writer.uint32(56).bool(message.paused);
     }
     return writer;
   },
@@ -211,6 +216,14 @@ export const CreateRouteRequest: MessageFns<CreateRouteRequest> = {
             }
 
             message.fromEnd = reader.bool();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.paused = reader.bool();
             continue;
           }
         }
