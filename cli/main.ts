@@ -22,7 +22,6 @@ const COMMANDS: Readonly<Record<string, () => Promise<RegisterCommand>>> = {
   quota: async () => (await import('./security/quota.ts')).addQuota,
   queue: async () => (await import('./queues/queue.ts')).addQueue,
   webhook: async () => (await import('./webhooks/webhook.ts')).addWebhook,
-  push: async () => (await import('./webhooks/webhook.ts')).addPush,
   route: async () => (await import('./routes/route.ts')).addRoute,
   amqp: async () => (await import('./amqp/amqp.ts')).addAmqp,
   mirror: async () => (await import('./mirrors/mirror.ts')).addMirror,

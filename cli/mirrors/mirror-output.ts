@@ -78,6 +78,9 @@ export function warnAbout({ name, warnings, partitions }: MirrorDescription): vo
 function summaryRow({ name, from, state: reported, lag, lagMs, remainingMs, partitions }: MirrorDescription): Row {
   const state = reported === 'running' && partitions.some(({ error }) => error !== undefined) ? 'retrying' : reported
   if (state === 'promoted') return { name, from: from.brokers.join(','), state }
+  // Unlike a promoted mirror, this one would still copy a new topic of the source.
+  if (state === 'running' && partitions.length > 0 && partitions.every((one) => one.state === 'promoted'))
+    return { name, from: from.brokers.join(','), state: 'all topics promoted' }
   const timeToCatchUp = remainingMs === undefined ? 'unknown' : durationText(remainingMs)
   return { name, from: from.brokers.join(','), state, lag: lag ?? 'unknown', lagTime: durationText(lagMs), timeToCatchUp }
 }

@@ -1,7 +1,8 @@
-/** `tidemark webhook …` and its alias `tidemark push …`: manage webhooks. */
+/** `tidemark webhook …`: manage webhooks. */
 import type { Command } from 'commander'
-import type { PushDescription, PushSettings } from '../../client/index.ts'
+import type { Admin, PushDescription, PushSettings } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { mapConcurrently } from '../../runtime/concurrently.ts'
 import { collect, durationOf, headersOf, plural, wholeNumber } from '../terminal/arguments.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { roughly } from '../groups/group.ts'
@@ -31,18 +32,7 @@ interface UpdateFlags extends SettingFlags {
 }
 
 export function addWebhook(program: Command): void {
-  addSubcommands(program.command('webhook').description('manage webhooks, which POST the records of a topic to a URL (alias: push)'))
-}
-
-/**
- * Registers `tidemark push`, an alias of `tidemark webhook`. It is a hidden command instead of a commander alias, so that lazy loading,
- * shell completion and usage lines work under this name too.
- */
-export function addPush(program: Command): void {
-  addSubcommands(program.command('push', { hidden: true }).description('manage webhooks (alias of `tidemark webhook`)'))
-}
-
-function addSubcommands(parent: Command): void {
+  const parent = program.command('webhook').description('manage webhooks, which POST the records of a topic to a URL')
   withSettings(parent.command('create <name>'))
     .description('create a webhook for new records and print its signing secret, which cannot be shown again')
     .requiredOption('--topic <topic>', 'the topic whose records are delivered')
@@ -140,7 +130,8 @@ async function printSecret(name: string, secret: string, { output }: GlobalOptio
 
 function list(options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
-    const rows = (await admin.push.list()).map((webhook) => (options.output === 'table' ? rowOf(webhook) : { ...webhook }))
+    const webhooks = await admin.push.list()
+    const rows = await mapConcurrently(webhooks, 8, async (one) => (options.output === 'table' ? rowOf(admin, one) : { ...one }))
     await printRows(rows, options.output)
   })
 }
@@ -162,7 +153,7 @@ function describe(name: string, options: GlobalOptions): Promise<void> {
       answerWithin,
       backoff: roughly(backoffMs),
     }
-    await printOne({ ...rowOf(webhook), ...settings, owner }, 'table')
+    await printOne({ ...(await rowOf(admin, webhook)), ...settings, owner }, 'table')
     if (recent.length === 0) return
     await write('\n')
     await printRows(
@@ -228,17 +219,19 @@ async function remove(name: string, options: GlobalOptions): Promise<void> {
   })
 }
 
-function rowOf(webhook: PushDescription): Row {
+async function rowOf(admin: Admin, webhook: PushDescription): Promise<Row> {
   const { name, topic, url, delivered, failed, givenUp, passedOver } = webhook
   const nonZeroCounts = { ...(givenUp > 0 && { givenUp }), ...(passedOver > 0 && { passedOver }) }
-  return { name, topic, to: url, state: stateOf(webhook), delivered, failed, ...nonZeroCounts }
+  return { name, topic, to: url, state: await stateOf(admin, webhook), delivered, failed, ...nonZeroCounts }
 }
 
 /** The STATE column: the most important condition of the webhook. */
-function stateOf({ paused, heldUntil, trouble, recent }: PushDescription): string {
+async function stateOf({ queues }: Admin, { name, topic, paused, heldUntil, trouble, recent }: PushDescription): Promise<string> {
   if (paused) return recent[0]?.status === 410 ? 'paused, because the endpoint responded with 410' : 'paused'
   if (trouble !== undefined) return `blocked: ${trouble}`
   if (heldUntil !== undefined)
     return `failing, backing off for ${roughly(Math.max(0, heldUntil - Date.now()))}: ${recent[0]?.problem ?? ''}`
-  return recent[0]?.problem === undefined ? 'active' : `failing: ${recent[0].problem}`
+  if (recent[0]?.problem !== undefined) return `failing: ${recent[0].problem}`
+  const retryCount = (await queues.describe({ topic, group: name })).reduce((sum, { delayed }) => sum + delayed, 0)
+  return retryCount === 0 ? 'active' : `retrying ${plural(retryCount, 'record')} after a backoff`
 }

@@ -47,12 +47,9 @@ describe('suggestions', () => {
     expect(await after()).not.toContain('complete')
   })
 
-  it('are the same for `webhook` and its alias `push`', async () => {
-    expect(await after()).toEqual(expect.arrayContaining(['webhook', 'push']))
+  it('include the subcommands and options of a command that is loaded on demand', async () => {
     expect(await after('webhook')).toEqual(expect.arrayContaining(['create', 'rotate-secret']))
     expect(await after('webhook', 'create')).toContain('--from-start')
-    expect(await after('push')).toEqual(await after('webhook'))
-    expect(await after('push', 'create')).toEqual(await after('webhook', 'create'))
   })
 
   it('find the command after options and their values', async () => {

@@ -67,6 +67,7 @@ it('`tidemark mirror` manages a mirror between secured clusters, and never print
   expect(await run('mirror promote prod --force', 2)).toMatch(/orders +0 +retrying +4 +unknown [^]*are lost here[^]*pass --yes/)
   expect(await run('mirror promote prod --force --topic orders --yes')).toMatch(/last record\norders +0 +4 +\d{4}-/)
   expect(await run('mirror show prod')).toMatch(/orders +0 +promoted +4[ -]*\n/)
+  expect(await run('mirror list')).toMatch(/prod .* all topics promoted/)
   await run('mirror delete prod --yes')
   await run('mirror show prod', 3)
 })

@@ -4,13 +4,11 @@ import { useNode } from './node.ts'
 
 const { cli, createTopic, json } = useNode()
 
-const COMMAND_NAMES = ['webhook', 'push']
-
-it.each(COMMAND_NAMES)('`tidemark %s` creates, describes, updates, pauses and deletes a webhook', async (command) => {
-  const topic = `orders-${command}`
+it('`tidemark webhook` creates, describes, updates, pauses and deletes a webhook', async () => {
+  const topic = 'orders'
   await createTopic(topic)
   const receiver = await Receiver.start()
-  const create = [command, 'create', 'billing', '--topic', topic, '--to', receiver.url, '--filter', 'key=c*', '-H', 'x-team=a']
+  const create = ['webhook', 'create', 'billing', '--topic', topic, '--to', receiver.url, '--filter', 'key=c*', '-H', 'x-team=a']
   const made = await cli(create)
   expect(made).toMatchObject({
     code: 0,
@@ -22,38 +20,38 @@ it.each(COMMAND_NAMES)('`tidemark %s` creates, describes, updates, pauses and de
   await receiver.count(1)
   expect(receiver.received[0]).toMatchObject({ body: 'one', headers: { 'x-team': 'a' } })
   await vi.waitFor(async () => {
-    const { stdout } = await cli([command, 'list'])
-    expect(stdout).toMatch(/billing +orders-\w+ +http:\/\/127\.0\.0\.1:\d+\/hooks +active +1 +0/)
+    const { stdout } = await cli(['webhook', 'list'])
+    expect(stdout).toMatch(/billing +orders +http:\/\/127\.0\.0\.1:\d+\/hooks +active +1 +0/)
   }, 20_000)
-  expect((await cli([command, 'describe', 'billing'])).stdout).toMatch(
+  expect((await cli(['webhook', 'describe', 'billing'])).stdout).toMatch(
     /passed over +1[^]*headers +x-team[^]*sent +partition +offset[^]* 200 /,
   )
-  expect(await cli([command, 'update', 'billing', '-H', 'x-team=', '--attempts', '3'])).toMatchObject({ code: 0 })
-  expect(await cli([command, 'update', 'billing', '--take-ownership'])).toMatchObject({ code: 0 })
-  expect(await json(command, 'list')).toEqual([expect.objectContaining({ name: 'billing', headers: [], attempts: 3, paused: false })])
-  expect(await cli([command, 'test', 'billing'])).toMatchObject({ code: 0, stderr: expect.stringContaining('responded with status 200') })
+  expect(await cli(['webhook', 'update', 'billing', '-H', 'x-team=', '--attempts', '3'])).toMatchObject({ code: 0 })
+  expect(await cli(['webhook', 'update', 'billing', '--take-ownership'])).toMatchObject({ code: 0 })
+  expect(await json('webhook', 'list')).toEqual([expect.objectContaining({ name: 'billing', headers: [], attempts: 3, paused: false })])
+  expect(await cli(['webhook', 'test', 'billing'])).toMatchObject({ code: 0, stderr: expect.stringContaining('responded with status 200') })
   expect(receiver.received.at(-1)?.body).toBe('{"type":"tidemark.test","subscription":"billing"}')
-  const rotated = await cli([command, 'rotate-secret', 'billing'])
+  const rotated = await cli(['webhook', 'rotate-secret', 'billing'])
   expect(rotated.stdout).toMatch(/^whsec_/)
   expect(rotated.stdout).not.toBe(made.stdout)
-  expect(await cli([command, 'pause', 'billing'])).toMatchObject({
+  expect(await cli(['webhook', 'pause', 'billing'])).toMatchObject({
     code: 0,
     stderr: expect.stringContaining('tidemark webhook resume billing'),
   })
-  expect((await cli([command, 'list'])).stdout).toContain('paused')
-  expect(await cli([command, 'resume', 'billing'])).toMatchObject({ code: 0 })
-  expect(await cli([command, 'delete', 'billing', '-y'])).toMatchObject({ code: 0 })
-  expect(await json(command, 'list')).toEqual([])
+  expect((await cli(['webhook', 'list'])).stdout).toContain('paused')
+  expect(await cli(['webhook', 'resume', 'billing'])).toMatchObject({ code: 0 })
+  expect(await cli(['webhook', 'delete', 'billing', '-y'])).toMatchObject({ code: 0 })
+  expect(await json('webhook', 'list')).toEqual([])
 })
 
-it.each(COMMAND_NAMES)('`tidemark %s` reports invalid input and how to fix it', async (command) => {
-  const topic = `refused-${command}`
+it('`tidemark webhook` reports invalid input and how to fix it', async () => {
+  const topic = 'refused'
   await createTopic(topic)
-  const create = (...flags: string[]) => cli([command, 'create', 'p', '--topic', topic, ...flags])
+  const create = (...flags: string[]) => cli(['webhook', 'create', 'p', '--topic', topic, ...flags])
   expect((await create('--to', 'http://192.0.2.1/')).stderr).toMatch(/use https, or add the host to `push\.allow`.*\[INVALID_REQUEST\]/)
   expect((await create('--to', 'https://localhost/', '--backoff', '5')).stderr).toContain('--backoff is 5, without a unit')
-  expect((await cli([command, 'update', 'p'])).stderr).toContain('no settings to change for webhook p')
-  expect((await cli([command, 'pause', 'none'])).stderr).toMatch(/no webhook named "none"/)
+  expect((await cli(['webhook', 'update', 'p'])).stderr).toContain('no settings to change for webhook p')
+  expect((await cli(['webhook', 'pause', 'none'])).stderr).toMatch(/no webhook named "none"/)
 })
 
 it('`tidemark webhook update` names the headers that a new origin discards', async () => {
@@ -65,14 +63,13 @@ it('`tidemark webhook update` names the headers that a new origin discards', asy
   expect(stderr.match(/the header \S+ was removed/g)).toEqual(['the header authorization was removed'])
 })
 
-it('the help lists `webhook` and mentions `push` as its alias', async () => {
-  const { stdout } = await cli(['--help'])
-  expect(stdout).toMatch(/^ {2}webhook +manage webhooks[^()]*\(alias:\s+push\)/m)
-  expect(stdout).not.toMatch(/^ {2}push /m)
-})
-
-it.each(COMMAND_NAMES)('`tidemark %s` has help under its own name, and accepts global options before it', async (command) => {
-  expect((await cli(['help', command])).stdout).toContain(`Usage: tidemark ${command} `)
-  expect((await cli([command, 'create', '--help'])).stdout).toContain(`Usage: tidemark ${command} create `)
-  expect(await cli(['-o', 'json', command, 'list'])).toMatchObject({ code: 0, stderr: '' })
+it('`tidemark webhook list` shows a record in backoff, although the last request has succeeded', async () => {
+  await createTopic('retried')
+  const receiver = await Receiver.start()
+  receiver.reply = ({ body }, response) => void response.writeHead(body === 'bad' ? 500 : 200).end()
+  await cli(['webhook', 'create', 'retried', '--topic', 'retried', '--to', receiver.url, '--backoff', '1h'])
+  await cli(['produce', 'retried'], 'bad\n')
+  await receiver.count(1)
+  await cli(['produce', 'retried'], 'good\n')
+  await expect.poll(async () => (await cli(['webhook', 'list'])).stdout).toMatch(/ retrying 1 record after a backoff +1 +1/)
 })
