@@ -4,7 +4,6 @@
 import { createHash } from 'node:crypto'
 import { BlockList, isIPv6 } from 'node:net'
 import type { PeerCertificate } from 'node:tls'
-import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import type { MetadataView } from '../../controller/feed/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Lazy } from '../../runtime/lazy.ts'
@@ -80,13 +79,7 @@ export class Guard {
       image: () => view.image,
       decided: (decision) => audit.decided(decision),
     })
-    let hadSessionKey = allNodesSupport(view.image, 'session-key')
-    view.subscribe((image, { changedAccess }) => {
-      const hasSessionKey = allNodesSupport(image, 'session-key')
-      // All nodes now support signing session tokens with the cluster secret. Clear the cache, because it may hold callers whose tokens
-      // lack that signature.
-      if (hasSessionKey && !hadSessionKey) this.#callers.clear()
-      hadSessionKey = hasSessionKey
+    view.subscribe((_, { changedAccess }) => {
       if (changedAccess.length === 0) return
       logins.apply(changedAccess)
       this.control.apply(changedAccess)
@@ -111,7 +104,7 @@ export class Guard {
       sessionKeys: nodes.sessionKeys,
       // With `auth.mode=optional`, session tokens need no signature from the cluster secret. In that mode the nodes may not share a secret,
       // and an authenticated client has no more permissions than an anonymous one.
-      requiresClusterSignature: () => settings.mode === 'required' && allNodesSupport(view.image, 'session-key'),
+      requiresClusterSignature: settings.mode === 'required',
     })
     return new Guard(parts, nodes, logins)
   }

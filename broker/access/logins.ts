@@ -59,11 +59,8 @@ export interface LoginsParts {
   /** The first superuser, if its password is configured in `auth.admin_password_file`. */
   readonly builtin: { readonly user: string; readonly password: string } | undefined
   readonly sessionKeys: SessionKeys
-  /**
-   * Whether a session token must be signed with the cluster secret. False while other nodes may issue tokens that lack this signature, or
-   * whose signature this node cannot verify.
-   */
-  readonly requiresClusterSignature: () => boolean
+  /** Whether a session token must be signed with the cluster secret. */
+  readonly requiresClusterSignature: boolean
   /**
    * Reports a failed attempt. `user` is set only if that user exists. `reason` is for the operator and may reveal whether a user exists, so
    * it must not be sent to the client.
@@ -224,12 +221,9 @@ export class Logins {
     if (session.expiresMs <= nowMs) throw outdatedToken('the session has expired: log in again')
     if (this.#parts.image().access.has(accessKey(revocationOf(user, session.expiresMs))))
       throw outdatedToken('the session was logged out: log in again')
-    if (this.#parts.requiresClusterSignature() && !session.hasClusterSignature(this.#parts.sessionKeys))
-      throw outdatedToken(
-        'the session token is not signed with the current key (after an upgrade, restart or secret rotation): log in again',
-      )
-    // Cap the login at `SESSION_MS`, whatever expiry the token claims. This limits the lifetime of streams that were opened while tokens
-    // did not need to be signed with the cluster secret.
+    if (this.#parts.requiresClusterSignature && !session.hasClusterSignature(this.#parts.sessionKeys))
+      throw outdatedToken('the session token is not signed with the current key (after a restart or secret rotation): log in again')
+    // Cap the login at `SESSION_MS`, whatever expiry the token claims.
     const expiresMs = Math.min(session.expiresMs, nowMs + SESSION_MS)
     return { user, credential: this.#credentialOf(user, mechanism), expiresMs, sessionExpiresMs: session.expiresMs }
   }

@@ -3,7 +3,7 @@
  *
  * The password signature uses the user's SCRAM server key, so changing the password invalidates the token. The server key is stored in the
  * data directory. The cluster signature uses a key derived from the cluster secret, which is not stored there, so a copy of the data
- * directory is not enough to forge a token. Nodes without the feature `session-key` neither write nor verify the cluster signature.
+ * directory is not enough to forge a token.
  */
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import { TidemarkError } from '../../protocol/errors.ts'

@@ -2,13 +2,11 @@
  * A filter as a node evaluates it: conditions on fields also apply to values that are framed with a schema id. Only those values need
  * asynchronous work, so callers write `filter.test(record) ?? (await filter.decide(record, batch))`.
  */
-import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { Filter, MALFORMED, type Verdict } from '../../protocol/records/filter.ts'
 import { type Frame, SCHEMA_ID_HEADERS } from '../../schemas/framing.ts'
 import type { Access } from '../access/access.ts'
-import type { NodeServices } from '../membership/services.ts'
 import { type FrameDecoder, frameIn } from './framed-records.ts'
 
 /** A route, queue or webhook has other work to do while the registry is slow. */
@@ -24,7 +22,7 @@ const REMEDIES: Partial<Record<ErrorCode, string>> = {
   LIMIT_EXCEEDED: BYPASS,
 }
 
-export type DecodingFilterDeps = Pick<NodeServices, 'view'> & { readonly decoder: FrameDecoder }
+export type DecodingFilterDeps = { readonly decoder: FrameDecoder }
 
 export interface DecodingFilterOptions {
   /** The permissions with which schemas are read. */
@@ -48,7 +46,6 @@ export class DecodingFilter {
   readonly #withoutFields: Filter
   /** The verdicts on records that were decoded ahead. A queue takes only a few records of a batch in each round. */
   readonly #verdicts = new WeakMap<Content, Verdict>()
-  #support: { readonly nodes: object; readonly isComplete: boolean } | undefined
 
   constructor(node: DecodingFilterDeps, conditions: readonly string[], options: DecodingFilterOptions) {
     this.conditions = conditions
@@ -101,14 +98,7 @@ export class DecodingFilter {
   #frameOf(record: Content): Frame | undefined {
     if (!this.#filter.needsFields || (record.value?.[0] !== 0 && !record.headers.some(namesSchema))) return undefined
     const frame = frameIn(record, 'value')
-    return frame !== undefined && this.#allNodesDecode() && this.#withoutFields.matches(record) ? frame : undefined
-  }
-
-  /** During a rolling upgrade, the result must not depend on the node. */
-  #allNodesDecode(): boolean {
-    const { nodes } = this.#node.view.image
-    if (this.#support?.nodes !== nodes) this.#support = { nodes, isComplete: allNodesSupport({ nodes }, 'schemas') }
-    return this.#support.isComplete
+    return frame !== undefined && this.#withoutFields.matches(record) ? frame : undefined
   }
 }
 

@@ -10,7 +10,7 @@ import type { RequestContext } from '../access/request-context.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { notLeader } from '../partitions/partition-errors.ts'
 import type { PartitionServices } from '../partitions/services.ts'
-import { isCompleteFrom, RedirectBackoff, replicaInRack, supportsFollowerReads } from './read-replicas.ts'
+import { isCompleteFrom, RedirectBackoff, replicaInRack } from './read-replicas.ts'
 
 /** How long a fetch waits for its read barriers, even beyond `maxWaitMs`. The consumer is then sent to the leader. */
 const BARRIER_WAIT_MS = 500
@@ -59,7 +59,7 @@ export class RackFetch {
     if (config.rack === this.#rack || isSuspect || offset > endOffset || !isCompleteFrom(partition, offset)) return undefined
     if (this.#redirects.has(position)) return this.#redirects.get(position)
     const nodeId = replicaInRack(view.image, partition, this.#rack)
-    if (nodeId === undefined || !supportsFollowerReads(view.image)) return undefined
+    if (nodeId === undefined) return undefined
     if (!this.#backoffOf(partition).tryRedirect(offset, offset < endOffset, runtime.clock.monotonic())) return undefined
     this.#redirects.set(position, nodeId)
     return nodeId
@@ -125,9 +125,9 @@ export class RackFetch {
   }
 
   #mayServe(partition: Partition, { leaderEpoch = partition.leaderEpoch, offset }: Position): boolean {
-    const { config, isStopping, view, servesAsFollower } = this.#broker
+    const { config, isStopping, servesAsFollower } = this.#broker
     if (config.rack !== this.#rack || isStopping || leaderEpoch !== partition.leaderEpoch) return false
-    return supportsFollowerReads(view.image) && servesAsFollower(partition) && isCompleteFrom(partition, offset)
+    return servesAsFollower(partition) && isCompleteFrom(partition, offset)
   }
 
   #backoffOf(partition: Partition): RedirectBackoff {

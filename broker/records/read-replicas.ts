@@ -1,5 +1,4 @@
 /** The leader's side of reading from followers (KIP-392): selects the replica to which a consumer is redirected. */
-import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { Partition } from '../partitions/partition.ts'
 
@@ -9,18 +8,6 @@ const BACKOFF_FACTOR = 4
 const BACKOFF_MAX_MS = 300_000
 /** A later return from an idle partition is not a failure: Kafka clients return to the leader every five minutes. */
 const EARLY_RETURN_MS = 60_000
-
-const supportByNodes = new WeakMap<MetadataImage['nodes'], boolean>()
-
-/** False during a rolling upgrade: an older follower rejects consumers, and an older leader delays the high watermark. */
-export function supportsFollowerReads(image: MetadataImage): boolean {
-  let isSupported = supportByNodes.get(image.nodes)
-  if (isSupported === undefined) {
-    isSupported = allNodesSupport(image, 'follower-reads')
-    supportByNodes.set(image.nodes, isSupported)
-  }
-  return isSupported
-}
 
 /**
  * Whether the local log has every record from `offset` on. Only such offsets are read from followers. Each replica compacts on its own

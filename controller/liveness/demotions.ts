@@ -6,7 +6,6 @@ import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { machineCount } from '../metadata/machines.ts'
 import { demote, mayDemote, peersOf, readmit } from '../metadata/degradation.ts'
-import { allNodesSupport } from '../metadata/feature-levels.ts'
 import type { MetadataDelta, MetadataImage, NodeMetadata } from '../metadata/image.ts'
 import { isAvailable } from '../metadata/lookup.ts'
 import type { NodeConditions } from './node-conditions.ts'
@@ -69,8 +68,6 @@ export class Demotions {
   next(image: MetadataImage): MetadataRecord[] {
     const nodes = [...image.nodes.values()]
     const degraded = nodes.filter(({ degradation }) => degradation !== undefined)
-    // An older leader would keep waiting for a degraded replica, and an older controller would never readmit it.
-    if (!allNodesSupport(image, 'degraded-nodes')) return degraded.map(readmit)
     const suspects = this.#conditions.evidence(image)
     const recovered = degraded.filter(({ nodeId, fenced }) => !fenced && !suspects.has(nodeId))
     for (const node of nodes) {

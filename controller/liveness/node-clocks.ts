@@ -27,7 +27,7 @@ export class NodeClocks {
     this.#offsetsMs.clear()
   }
 
-  /** Records the wall clock time from a node's heartbeat. `clockMs` is undefined for nodes of older versions, which do not send it. */
+  /** Records the wall clock time from a node's heartbeat. */
   recordClock(nodeId: number, clockMs: number | undefined): void {
     if (clockMs !== undefined) this.#offsetsMs.set(nodeId, clockMs - this.#clock.monotonic())
   }

@@ -39,7 +39,7 @@ function alterNode(
   const node = existingNode(image, nodeId)
   const record = (draining: boolean): MetadataRecord => {
     const current = node.draining === draining ? node.moveThrottle : undefined
-    return setDraining({ ...node, moveThrottle: nextMoveThrottle(image, current, throttleBytesPerSecond) }, draining)
+    return setDraining({ ...node, moveThrottle: nextMoveThrottle(current, throttleBytesPerSecond) }, draining)
   }
   switch (action) {
     case 'drain':

@@ -5,7 +5,6 @@ import type { RequestOf } from '../requests/requests.ts'
 import type { StoredBinding, StoredConsumer, StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
 import { applyBatch } from './apply.ts'
 import type { Decision } from './decision.ts'
-import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
 import { refusal } from './named-resources.ts'
 import { deleteTopics } from './topics.ts'
@@ -21,7 +20,7 @@ export function alterTopology(image: MetadataImage, { changes }: RequestOf<'alte
     if (record?.entry === undefined) throw refusal('INVALID_REQUEST', 'a change has no topology entry')
     return (record.removed ? draft.remove(record.entry, options) : draft.add(record.entry, options)) ?? { refusal: '', reason: '' }
   })
-  return { records: [...raiseFeatureLevel(image, levelOf('exchanges')).records, ...draft.records], response: { results } }
+  return { records: draft.records, response: { results } }
 }
 
 class TopologyDraft {

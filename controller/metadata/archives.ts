@@ -11,7 +11,6 @@ import { mergeGaps } from '../../protocol/records/offset-gaps.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import type { CommitArchivesResponse, RequestOf } from '../requests/requests.ts'
 import { type Decision, decideEntry } from './decision.ts'
-import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import { type MetadataImage, partitionRecord, type TopicMetadata } from './image.ts'
 import { existingPartition, topicById } from './lookup.ts'
 
@@ -56,7 +55,7 @@ export function archiveRecord(topicId: string, partition: number, state: Archive
 }
 
 export function commitArchives(image: MetadataImage, { nodeId, commits }: RequestOf<'commitArchives'>): Decision<CommitArchivesResponse> {
-  const records = [...raiseFeatureLevel(image, levelOf('archive')).records]
+  const records: MetadataRecord[] = []
   /** The states that earlier commits of this request have produced. */
   const changed = new Map<string, ArchiveState | undefined>()
   const decide = (commit: ArchiveCommit): void => {

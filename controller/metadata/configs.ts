@@ -10,12 +10,11 @@ import { checkTopicConfig, keepsUnfinishedJobs, topicSetting } from '../../proto
 import type { AlterConfig, AlterConfigResult, RequestOf, ResponseOf } from '../requests/requests.ts'
 import { applyBatch } from './apply.ts'
 import { checkCompactable } from './archives.ts'
-import { checkSettingsSupported, configRecord, implicitMinIsrRecord, isConsumerSetting, withRequiredLevel } from './config-records.ts'
+import { configRecord, implicitMinIsrRecord } from './config-records.ts'
 import { deadLetterRecords, TargetChanges } from './dead-letter-targets.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
-import { checkAllNodesSupport } from './feature-levels.ts'
 import type { MetadataImage, TopicMetadata } from './image.ts'
-import { existingTopic, targetReplicas } from './lookup.ts'
+import { existingTopic } from './lookup.ts'
 import { alterNodeConfig } from './node-configs.ts'
 import { changePartition, nodeStates } from './partition-change.ts'
 import { checkSqsQueue } from './sqs-queues.ts'
@@ -73,22 +72,13 @@ export function alterConfigs(image: MetadataImage, request: RequestOf<'alterConf
       (error) => ({ resource: entry.resource, error }),
     ),
   )
-  return { records: request.validateOnly ? [] : withRequiredLevel(image, withMinIsrEffects(image, records)), response: { resources } }
+  return { records: request.validateOnly ? [] : withMinIsrEffects(image, records), response: { resources } }
 }
 
-/** Validates new values of topic settings. Throws `INVALID_CONFIG`, or `UPGRADE_REQUIRED` if a node would not enforce one. */
-export function checkNewSettings(image: MetadataImage, texts: Texts): void {
+/** Validates new values of topic settings. Throws `INVALID_CONFIG`. */
+export function checkNewSettings(texts: Texts): void {
   checkLengths(texts)
   checkTopicConfig(texts)
-  checkSettingsSupported(image, texts)
-}
-
-/**
- * Throws `UPGRADE_REQUIRED` if `min.insync.replicas` exceeds the replication factor while the cluster has an older node. Such a node would
- * reject all writes to the partition.
- */
-export function checkMinIsrSupported(image: MetadataImage, texts: Texts, replicas: number): void {
-  if (Number(texts[MIN_ISR_KEY]) > replicas) checkAllNodesSupport(image, 'capped-min-isr')
 }
 
 function checkLengths(texts: Texts): void {
@@ -119,12 +109,11 @@ function alterTopicConfig(
       throw new TidemarkError('INVALID_CONFIG', `${key} is fixed when a topic is created`)
     if (isMirrored(topic) && isMirroredSetting(key)) throw mirroredError(topic.name, `change ${key} of`)
   }
-  checkNewSettings(image, set)
+  checkNewSettings(set)
   checkCompactable(topic, set)
   const configs = changed(topic.configs, { set, reset })
   checkSqsQueue(image, topic.name, configs, topic.partitions.length)
   checkAmqpQueue(image, { ...topic, configs })
-  checkMinIsrSupported(image, set, Math.min(...topic.partitions.map((state) => targetReplicas(state).length)))
   const { topicId } = topic
   const changesTarget = Object.hasOwn(set, TARGET_KEY) || reset.includes(TARGET_KEY)
   const resetRecord = (key: string): MetadataRecord =>
@@ -158,7 +147,6 @@ function alterGroupConfig(image: MetadataImage, entry: AlterConfig): MetadataRec
   if (before === undefined && groupConfigs.size >= GROUP_CONFIGS_MAX && !image.routes.has(group))
     throw new TidemarkError('LIMIT_EXCEEDED', `at most ${GROUP_CONFIGS_MAX} groups can have their own settings`)
   parseGroupConfig(changed(before ?? {}, entry))
-  if (Object.keys(entry.set).some(isConsumerSetting)) checkAllNodesSupport(image, 'consumer-group-settings')
   const record = (key: string, value: string | undefined): MetadataRecord => ({
     record: { $case: 'groupConfig', value: { group, key, value } },
   })

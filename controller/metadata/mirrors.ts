@@ -12,7 +12,6 @@ import { type MetadataRecord, StoredMirror } from '../../protocol/gen/tidemark/v
 import { DEFAULT_TOPIC_CONFIG } from '../../protocol/settings/topic-config.ts'
 import { alterConfigs } from './configs.ts'
 import type { Decision } from './decision.ts'
-import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
 import { topicById } from './lookup.ts'
 import { checkpointOf, isCopying, isMirrored, type MirrorTopic, mirrorRecord, topicMirrorRecord, topicsOfMirror } from './mirror-state.ts'
@@ -54,7 +53,7 @@ function define(image: MetadataImage, name: string, before: StoredMirror | undef
   if (isApplied('mirror', StoredMirror, image.mirrors, { name, before, after })) return []
   if (before === undefined && image.mirrors.size >= MIRRORS_MAX)
     throw refusal('LIMIT_EXCEEDED', `the cluster has reached its limit of ${MIRRORS_MAX} mirrors`)
-  if (after !== undefined) return [...raiseFeatureLevel(image, levelOf('mirrors')).records, mirrorRecord(name, after)]
+  if (after !== undefined) return [mirrorRecord(name, after)]
   const topics = topicsOfMirror(image, name)
   if (topics.some(isMirrored))
     throw refusal('MIRROR_NOT_READY', `cannot delete mirror ${name}, which has read-only topics: promote it, or pause it and delete them`)
@@ -63,9 +62,7 @@ function define(image: MetadataImage, name: string, before: StoredMirror | undef
 
 function create(image: MetadataImage, name: string, { mirror, topics }: MirrorCreation, context: CreateContext): MetadataRecord[] {
   const records = define(image, name, undefined, mirror)
-  // The definition raises the feature level, so the settings of a topic must not raise it to a lower one afterwards.
-  const raised = { ...image, featureLevel: Math.max(image.featureLevel, levelOf('mirrors')) }
-  return records.length === 0 ? [] : [...records, ...createCopies(raised, name, topics, context)]
+  return records.length === 0 ? [] : [...records, ...createCopies(image, name, topics, context)]
 }
 
 /** A topic is created together with its mirror state, so that it is never writable. Throws unless all topics can be created. */

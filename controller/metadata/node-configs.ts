@@ -11,7 +11,6 @@ import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { storedSpelling } from '../../protocol/settings/setting-spellings.ts'
 import { isCompacted, isRetentionLimited, parseTopicConfig } from '../../protocol/settings/topic-config.ts'
 import type { AlterConfig } from '../requests/requests.ts'
-import { checkAllNodesSupport } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
 import { checkUnchanged, existingNode } from './lookup.ts'
 
@@ -63,7 +62,6 @@ export function alterNodeConfig(
   checkClusterConfig(set)
   for (const key of reset) checkClusterKey(key)
   for (const [key, text] of Object.entries(set)) {
-    checkAllNodesSupport(image, 'cluster-settings')
     if (nodeId === undefined) continue
     existingNode(image, nodeId)
     if (!clusterSetting(key)?.perNode && !isSafeToIgnore(image, key, text))

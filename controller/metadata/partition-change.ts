@@ -20,7 +20,6 @@
  */
 import type { MetadataRecord, PartitionRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { type MachineOf, machinesIn } from './machines.ts'
-import { featureLevelOf, levelOf } from './feature-levels.ts'
 import {
   type MetadataImage,
   type NodeMetadata,
@@ -75,8 +74,6 @@ export interface NodeStates {
   /** Whether the node's disk has free space. */
   readonly hasRoom: (nodeId: number) => boolean
   readonly isDegraded: (nodeId: number) => boolean
-  /** Whether the node's version reports its logs for a comparison. */
-  readonly reportsLogs: (nodeId: number) => boolean
   readonly machineOf: MachineOf
 }
 
@@ -94,7 +91,6 @@ export function nodeStates(image: MetadataImage, changes: ReadonlyMap<number, Le
     },
     hasRoom: (nodeId) => stateOf(nodeId)?.diskMissingBytes === undefined,
     isDegraded: (nodeId) => image.nodes.get(nodeId)?.degradation !== undefined,
-    reportsLogs: (nodeId) => featureLevelOf(image.nodes.get(nodeId) ?? { version: '' }) >= levelOf('log-reports'),
     machineOf: machinesIn(image),
   }
 }
@@ -190,7 +186,7 @@ class PartitionDraft {
   }
 
   elect(election: Election, nodes: NodeStates, chosen: number | undefined): void {
-    const { isAlive, mayLead, hasRoom, reportsLogs } = nodes
+    const { isAlive, mayLead, hasRoom } = nodes
     const inSync = (id: number): boolean => this.#isr.includes(id)
     const [preferred] = this.#replicas
     if (election === 'preferred' && preferred !== undefined && inSync(preferred) && isFitToLead(preferred, nodes)) {
@@ -210,7 +206,7 @@ class PartitionDraft {
     // The leader is shutting down but no other replica can take over, so it leads until it stops.
     if (inSync(current) && isAlive(current)) return
     const eligible = firstOf(this.#replicas.filter((id) => this.#elr.includes(id)))
-    const comparesLogs = this.#replicas.length > 1 && this.#elr.every(reportsLogs)
+    const comparesLogs = this.#replicas.length > 1
     const isDecided = chosen !== undefined || election === 'unclean' || !comparesLogs
     if (eligible !== undefined && isDecided) this.#leadAlone(chosen ?? eligible)
     else if (election === 'unclean') this.#electUnclean(mayLead, chosen)

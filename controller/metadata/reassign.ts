@@ -41,7 +41,7 @@ export function reassign(image: MetadataImage, request: RequestOf<'reassign'>): 
         else if (!isReassigning(before))
           throw new TidemarkError('NO_REASSIGNMENT_IN_PROGRESS', `${keyOf(entry)} has no reassignment in progress to cancel`)
         const target = entry.replicas.length > 0 ? entry.replicas : originalReplicas(before)
-        const moveThrottle = nextMoveThrottle(image, before.moveThrottle, entry.throttleBytesPerSecond)
+        const moveThrottle = nextMoveThrottle(before.moveThrottle, entry.throttleBytesPerSecond)
         const lowered = lowerMinIsr(draft, anyTopic(draft, entry.topic), entry.partition, target)
         if (lowered.length > 0) draft = applyBatch(draft, draft.version, { records: lowered }).image
         const topic = anyTopic(draft, entry.topic)

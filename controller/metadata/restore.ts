@@ -11,7 +11,6 @@ import { archiveRecord } from './archives.ts'
 import { deadLetterRecords } from './dead-letter-targets.ts'
 import type { Decision } from './decision.ts'
 import { supportedDefaultReplicas } from './default-replicas.ts'
-import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
 import { createTopics } from './topics.ts'
 import { mirrorRecord, topicMirrorRecord } from './mirror-state.ts'
@@ -20,7 +19,6 @@ import { findEntry } from './topology.ts'
 export function restoreMetadata(image: MetadataImage, request: RequestOf<'restoreMetadata'>): Decision<Record<string, never>> {
   const topics = request.topics.filter(({ topicId }) => !image.topicNamesById.has(topicId))
   const first = [
-    ...raiseFeatureLevel(image, levelOf(topics.some(({ deadLetters }) => deadLetters !== undefined) ? 'sqs' : 'archive')).records,
     ...producerIdRecords(image, request.nextProducerId),
     ...request.records.flatMap((record) => missingRecords(image, record)),
     ...topics.flatMap(({ name }) => replacedTopicRecords(image, name)),

@@ -4,7 +4,6 @@ import { findPath, type Hop } from '../../protocol/jobs/route-paths.ts'
 import type { RequestOf } from '../requests/requests.ts'
 import { linksByTarget } from './dead-letter-targets.ts'
 import type { Decision } from './decision.ts'
-import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
 import { checkResourceName, isApplied, refusal, sortedByName } from './named-resources.ts'
 
@@ -18,7 +17,7 @@ export function alterRoute(image: MetadataImage, request: RequestOf<'alterRoute'
   const { name, before, after } = request
   if (isApplied('route', StoredRoute, image.routes, request)) return { records: [], response: {} }
   if (before === undefined && after !== undefined) checkNewRoute(image, after)
-  return { records: [...raiseFeatureLevel(image, levelOf('routes')).records, routeRecord(name, after)], response: {} }
+  return { records: [routeRecord(name, after)], response: {} }
 }
 
 /** Throws if the route cannot be added. A `ROUTE_LOOP` error describes each hop of the cycle with `describe`. */

@@ -4,7 +4,6 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Decision } from './decision.ts'
-import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
 
 /** Clients read an id as a signed 32-bit integer. */
@@ -20,8 +19,7 @@ export function allocateSchemaId(image: MetadataImage, atLeast: number): Decisio
   const id = Math.max(atLeast, image.highestSchemaId + 1)
   if (id > SCHEMA_ID_MAX)
     throw new TidemarkError('LIMIT_EXCEEDED', `the highest schema id, ${SCHEMA_ID_MAX}, is in use`, { outcome: 'failed' })
-  const { records } = raiseFeatureLevel(image, levelOf('schemas'))
-  return { records: [...records, { record: { $case: 'schemaId', value: { highest: id } } }], response: { id } }
+  return { records: [{ record: { $case: 'schemaId', value: { highest: id } } }], response: { id } }
 }
 
 /**

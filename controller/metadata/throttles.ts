@@ -8,7 +8,6 @@
  *   and so ends with the reassignment.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { checkAllNodesSupport } from './feature-levels.ts'
 import type { MetadataImage, PartitionMetadata, TopicMetadata } from './image.ts'
 import { replicationThrottleOf } from './node-configs.ts'
 
@@ -35,16 +34,12 @@ export function reassignmentRateOf(image: MetadataImage, topic: TopicMetadata, p
   return lowest(links.flatMap((link) => [throttleRateOf(image, link, 'leader'), throttleRateOf(image, link, 'follower')]))
 }
 
-/**
- * Returns the throttle to store for a request. An undefined `requested` keeps `current`, and 0 removes it. Throws `UPGRADE_REQUIRED` while
- * a node would ignore the throttle.
- */
-export function nextMoveThrottle(image: MetadataImage, current: number | undefined, requested: number | undefined): number | undefined {
+/** Returns the throttle to store for a request. An undefined `requested` keeps `current`, and 0 removes it. */
+export function nextMoveThrottle(current: number | undefined, requested: number | undefined): number | undefined {
   if (requested === undefined) return current
   if (requested === 0) return undefined
   if (!Number.isSafeInteger(requested) || requested < 0)
     throw new TidemarkError('INVALID_REQUEST', `the throttle must be a whole number of bytes per second, not ${requested}`)
-  checkAllNodesSupport(image, 'move-throttle')
   return requested
 }
 

@@ -18,8 +18,8 @@ import type {
   TopicResult,
   TopicResults,
 } from '../requests/requests.ts'
-import { configRecord, implicitMinIsrRecord, withRequiredLevel } from './config-records.ts'
-import { checkMinIsrSupported, checkNewSettings } from './configs.ts'
+import { configRecord, implicitMinIsrRecord } from './config-records.ts'
+import { checkNewSettings } from './configs.ts'
 import { deadLetterRecords, TargetChanges } from './dead-letter-targets.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import { inheritedDefaultReplicas, supportedDefaultReplicas } from './default-replicas.ts'
@@ -85,7 +85,7 @@ export function createTopics(
         checkUnique(requested.name)
         checkName(image, requested.name, taken)
         checkUnchanged(`topic ${requested.name}`, removedVersion(image.removedTopics, requested.name), request.asOfVersion)
-        checkNewSettings(image, requested.configs)
+        checkNewSettings(requested.configs)
         const result = createTopic(image, plan, requested, context, targets)
         taken.set(topicCollisionKey(requested.name), requested.name)
         return result
@@ -93,7 +93,7 @@ export function createTopics(
       (error) => ({ name: requested.name, error }),
     ),
   )
-  return { records: request.validateOnly ? [] : withRequiredLevel(image, plan.records), response: { topics } }
+  return { records: request.validateOnly ? [] : plan.records, response: { topics } }
 }
 
 export function deleteTopics(image: MetadataImage, request: DeleteTopicsRequest): Decision<TopicResults> {
@@ -253,7 +253,6 @@ function createTopic(
   // The partitioner cannot change later, so the topic keeps the default that applies now.
   const { partitioner = NEW_TOPIC_PARTITIONER } = cluster
   const configs = ownConfigs ?? { ...(!context.isRestore && { partitioner }), ...requested.configs }
-  checkMinIsrSupported(image, configs, replicas)
   if (!context.isRestore) checkSqsQueue(image, requested.name, configs, partitions)
   const deadLetters = targetIn(configs) === '' ? undefined : targets?.set(requested.name, targetIn(configs))
   const topicId = context.newTopicId()

@@ -8,7 +8,6 @@ const ALL_UP = {
   mayLead: () => true,
   hasRoom: () => true,
   isDegraded: () => false,
-  reportsLogs: () => true,
   machineOf: (id: number) => id,
 }
 

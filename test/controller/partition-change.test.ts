@@ -50,7 +50,6 @@ function change(
     mayLead: (id) => !fenced.includes(id) && !retiring.includes(id),
     hasRoom: (id) => !full.includes(id),
     isDegraded: () => false,
-    reportsLogs: () => false,
     machineOf: (id: number) => id,
   })
   return record?.record?.$case === 'partition' ? record.record.value : { ...state, topicId: topic.topicId, partition: 0 }
@@ -88,8 +87,8 @@ describe('eligible replicas', () => {
     ['ISR grows to the minimum, by one that was not', { isr: [1, 3] }, { isr: [1], elr: [2] }, 2, {}, [1, 3], []],
     ['an eligible one is distrusted', { distrusted: [2] }, { isr: [1], elr: [2, 3] }, 3, {}, [1], [3]],
     ['one in sync is distrusted', { distrusted: [3] }, {}, 3, {}, [1, 2], []],
-    ['an eligible one is elected', {}, { isr: [], elr: [2, 3], leader: -1 }, 2, { fenced: [1, 3] }, [2], [3]],
-    ['an eligible one is elected where it is enough', {}, { isr: [], elr: [2, 3], leader: -1 }, 1, {}, [2], []],
+    ['an eligible one is elected', { chosen: 2 }, { isr: [], elr: [2, 3], leader: -1 }, 2, { fenced: [1, 3] }, [2], [3]],
+    ['an eligible one is elected where it is enough', { chosen: 2 }, { isr: [], elr: [2, 3], leader: -1 }, 1, {}, [2], []],
     ['an unclean leader is elected', { election: 'unclean' }, { isr: [], elr: [2], leader: -1 }, 2, { fenced: [1, 2] }, [3], []],
     [
       'an eligible one is alive: no election is unclean',
@@ -127,8 +126,8 @@ describe('a leader whose disk is full', () => {
     ['stays where nobody else is in sync', {}, { isr: [1] }, { full: [1] }, 1],
     ['gives way to one that comes into sync', { isr: [1, 3] }, { isr: [1] }, { full: [1] }, 3],
     ['is not elected for being preferred', { election: 'preferred' }, { leader: 2 }, { full: [1] }, 2],
-    ['is elected where no other eligible one has room', {}, { isr: [], elr: [2, 3], leader: -1 }, { full: [2, 3] }, 2],
-    ['is not elected where one does', {}, { isr: [], elr: [2, 3], leader: -1 }, { full: [2] }, 3],
+    ['is elected where no other eligible one has room', { election: 'unclean' }, { isr: [], elr: [2, 3], leader: -1 }, { full: [2, 3] }, 2],
+    ['is not elected where one does', { election: 'unclean' }, { isr: [], elr: [2, 3], leader: -1 }, { full: [2] }, 3],
   ]
   it.each(cases)('%s', (_what, wanted, before, nodes, leader) => {
     expect(change(wanted, before, 2, nodes).leader).toBe(leader)

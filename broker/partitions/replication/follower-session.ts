@@ -3,7 +3,7 @@
  * the partition lists of requests. Performs no I/O.
  *
  * After each fetch, the leader's session must hold exactly the positions that a full fetch would have listed. Until the leader confirms the
- * session, every fetch is a full one. A leader of an older version never confirms it.
+ * session, every fetch is a full one.
  */
 import type { ForgottenPartition, ReplicaFetchPartition, ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/replica.ts'
 import type { Partition } from '../partition.ts'

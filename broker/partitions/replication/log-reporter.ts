@@ -2,7 +2,6 @@
  * Describes this node's logs to the active controller, which compares them before it elects a leader outside the ISR (see
  * `controller/metadata/log-comparison.ts`). Heartbeats carry the reports, so the heartbeat that unfences a node also reports its damage.
  */
-import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { PartitionMetadata } from '../../../controller/metadata/image.ts'
 import type { MetadataView } from '../../../controller/feed/metadata-view.ts'
 import type { LogReport } from '../../../controller/requests/requests.ts'
@@ -80,11 +79,10 @@ export class LogReporter {
    * that loss again, and the controller would remove a complete replica from the ELR.
    */
   mayFetch(partition: Partition): boolean {
-    const { nodeId, inventory, view } = this.#parts
+    const { nodeId, inventory } = this.#parts
     if (this.#clearing.has(partition)) return false
     const awaitsRemoval = partition.metadata.elr.includes(nodeId) && inventory.lossOf(partition) !== undefined
-    // An older controller ignores the report, so the replica would wait forever.
-    return !awaitsRemoval || !allNodesSupport(view.image, 'log-reports')
+    return !awaitsRemoval
   }
 
   async #clearLoss(partition: Partition): Promise<void> {

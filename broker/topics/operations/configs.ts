@@ -1,5 +1,4 @@
 /** Describes and alters the settings of topics, groups, the cluster and this node. */
-import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { nodeIdOf, storedConfigs } from '../../../controller/metadata/node-configs.ts'
 import { builtInDefaults, configLayers } from '../../../controller/metadata/topic-defaults.ts'
@@ -64,8 +63,7 @@ export async function alterConfigs(
       refusalOf(context.access, 'alter-configs', requested.resource) ??
       deadLetterRefusal(context.access, requested) ??
       // A forwarded request was checked where it entered.
-      (context.isForwarded ? undefined : spellingRefusal(broker.view.image, requested)) ??
-      upgradeRefusal(broker.view.image, requested),
+      (context.isForwarded ? undefined : spellingRefusal(broker.view.image, requested)),
     async (allowed) => (await broker.controller.send('alterConfigs', { ...request, owner, resources: allowed }, context)).resources,
     ({ resource }, error): AlterConfigResult => ({ resource, error }),
   )
@@ -79,19 +77,6 @@ function withClusterKeys(requested: AlterConfig): AlterConfig {
   const keyOf = (name: string): string => (Object.hasOwn(requested.set, clusterKeyOf(name)) ? name : clusterKeyOf(name))
   const set = Object.fromEntries(Object.entries(requested.set).map(([name, value]) => [keyOf(name), value]))
   return { ...requested, set, reset: requested.reset.map(clusterKeyOf) }
-}
-
-/**
- * Returns an error if the request sets cluster settings before all nodes support them. The controller checks this too, but an older
- * controller does not know the cluster scope and would return a misleading error.
- */
-function upgradeRefusal(image: MetadataImage, { resource, set }: AlterConfig): TidemarkError | undefined {
-  try {
-    if (resource?.scope === 'cluster' && Object.keys(set).length > 0) checkAllNodesSupport(image, 'cluster-settings')
-    return undefined
-  } catch (error) {
-    return TidemarkError.from(error)
-  }
 }
 
 function deadLetterRefusal(access: Access, { resource, set }: AlterConfig): TidemarkError | undefined {
@@ -162,11 +147,8 @@ function clusterPlanOf(image: MetadataImage, requested: ConfigChanges): AlterCon
   const { resource } = requested
   const nodeId = nodeIdOf(resource.name)
   const plan = { resource, ...changesOf(storedConfigs(image, nodeId), nodeId === undefined ? {} : image.clusterConfigs, requested) }
-  // If nothing changes, succeed without calling the controller. Kafka's reassignment tool removes throttles that were never set, and that
-  // must also work with an older controller that has no cluster settings.
-  if (Object.keys(plan.set).length + plan.reset.length === 0) return { resource, error: undefined }
-  const error = upgradeRefusal(image, plan)
-  return error === undefined ? plan : { resource, error }
+  // Kafka's reassignment tool removes throttles that were never set, which needs no controller.
+  return Object.keys(plan.set).length + plan.reset.length === 0 ? { resource, error: undefined } : plan
 }
 
 function changesOf(configs: Texts, inherited: Texts, { resource, changes, isComplete }: ConfigChanges): Pick<AlterConfig, 'set' | 'reset'> {

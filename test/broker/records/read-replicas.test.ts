@@ -1,15 +1,5 @@
 import { expect, it } from 'vitest'
-import { RedirectBackoff, supportsFollowerReads } from '../../../broker/records/read-replicas.ts'
-import { versionWithLevel } from '../../../controller/metadata/feature-levels.ts'
-import type { MetadataImage } from '../../../controller/metadata/image.ts'
-
-it('disables follower reads while a node has an older version', () => {
-  const imageOf = (...versions: string[]) =>
-    ({ nodes: new Map(versions.map((version, at) => [at, { version }])) }) as unknown as MetadataImage
-  const current = versionWithLevel('0.3.0')
-  expect(supportsFollowerReads(imageOf(current, '0.2.0+level.6'))).toBe(false)
-  expect(supportsFollowerReads(imageOf(current, current))).toBe(true)
-})
+import { RedirectBackoff } from '../../../broker/records/read-replicas.ts'
 
 it('backs off for longer each time that a consumer returns without progress', () => {
   const backoff = new RedirectBackoff()

@@ -16,8 +16,8 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
     id: 'DD02',
     what: 'the controller elects an eligible replica without comparing the logs',
     file: 'controller/metadata/partition-change.ts',
-    find: 'this.#replicas.length > 1 && this.#elr.every(reportsLogs)',
-    replace: 'false',
+    find: 'comparesLogs = this.#replicas.length > 1',
+    replace: 'comparesLogs = false',
     tests: RESTARTS,
   },
   {
