@@ -1,5 +1,5 @@
 /**
- * The permissions that each Kafka API, HTTP route and SQS action requires. Those of the gRPC methods are in `../api/`. Tests verify these
+ * The permissions that each Kafka API and SQS action requires. Those of a gRPC method or an HTTP route are in its row. Tests verify these
  * tables against a running node, and docs/reference/permissions.md is generated from them.
  *
  * The checks themselves are in the operations, which all transports share. A single check before dispatch would not be enough: results are
@@ -93,28 +93,6 @@ export const KAFKA_PERMISSIONS: Readonly<Record<string, readonly RequiredPermiss
 }
 
 const WORK = [group('read'), topic('read')]
-
-/**
- * The permissions for each HTTP route, keyed by method and path. A gRPC method that is called over HTTP requires the permissions in
- * `GRPC_PERMISSIONS`.
- */
-export const HTTP_PERMISSIONS: Readonly<Record<string, readonly RequiredPermission[]>> = {
-  'GET /topics/{topic}/records': [topic('read')],
-  'POST /topics/{topic}/records': [topic('write')],
-  'POST /transactions': [topic('write')],
-  'POST /queues/{topic}/add': [topic('write')],
-  'POST /queues/{topic}/receive': WORK,
-  'POST /queues/{topic}/ack': WORK,
-  'POST /queues/{topic}/retry': WORK,
-  'POST /queues/{topic}/reject': WORK,
-  'POST /queues/{topic}/extend': WORK,
-  'POST /queues/{topic}/progress': WORK,
-  'POST /queues/{topic}/cancel': WORK,
-  'POST /queues/{topic}/retry-job': WORK,
-  'POST /queues/{topic}/run-now': WORK,
-  'GET /queues/{topic}/status': [group('describe'), topic('read')],
-  'GET /queues/{topic}/result': [group('describe'), topic('read')],
-}
 
 /** The permissions for each SQS action. They refer to the topic `NAME` and the group `sqs.NAME` of the queue. */
 export const SQS_PERMISSIONS = {
