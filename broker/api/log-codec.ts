@@ -1,11 +1,8 @@
-/** Converts between the messages of the `Log` service and the types of its operations, in both directions for calls that nodes forward. */
+/** Converts the messages of produce, fetch and offset lookups, whose operations serve every protocol and have their own types. */
 import { fromErrorDetail, toPartitionErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import {
   Acks,
-  type DeleteRecordsRequest,
-  type DeleteRecordsResponse,
-  type DescribeLogsResponse,
   type ListOffsetsPartition as ListOffsetsPartitionMessage,
   type ListOffsetsRequest,
   type ListOffsetsResponse,
@@ -19,14 +16,7 @@ import type {
   ProduceResponseMessage,
 } from '../../protocol/grpc/log-codec.ts'
 import type { FetchRequest, FetchResult, PushCredit } from '../records/operations/fetch.ts'
-import type {
-  DeleteRecordsPartition,
-  DeleteRecordsResult,
-  ListOffsetsPartition,
-  ListOffsetsResult,
-  OffsetTarget,
-  PartitionLogDescription,
-} from '../records/operations/logs.ts'
+import type { ListOffsetsPartition, ListOffsetsResult, OffsetTarget } from '../records/operations/logs.ts'
 import type { ProduceRequest, ProduceResult } from '../records/operations/produce.ts'
 import type { InvalidRecord } from '../records/schema-check.ts'
 
@@ -226,29 +216,6 @@ export function decodeListOffsetsResults({ partitions }: ListOffsetsResponse): L
     recordCount,
     gaps,
   }))
-}
-
-export function decodeDeleteRecordsRequest({ partitions }: DeleteRecordsRequest): DeleteRecordsPartition[] {
-  return partitions.map(({ topic, topicId, partition, target }) => ({
-    topic,
-    topicId: topicIdOf(topicId),
-    partition,
-    before: target?.$case === 'all' ? (target.value ? 'high-watermark' : undefined) : target?.value,
-  }))
-}
-
-export function encodeDeleteRecordsResults(results: readonly DeleteRecordsResult[]): DeleteRecordsResponse {
-  return {
-    partitions: results.map(({ error, logStartOffset = 0, ...rest }) => ({
-      ...rest,
-      error: toPartitionErrorDetail(error),
-      logStartOffset,
-    })),
-  }
-}
-
-export function encodeLogDescriptions(logs: readonly PartitionLogDescription[]): DescribeLogsResponse {
-  return { partitions: logs.map((log) => ({ ...log, error: toPartitionErrorDetail(log.error) })), diskUsage: undefined }
 }
 
 /** Epochs are sent as epoch + 1, because 0 is a valid epoch and protobuf uses 0 for an absent field. */

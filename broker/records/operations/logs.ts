@@ -1,7 +1,9 @@
 /** Log operations: ListOffsets, leader epoch end offsets, DeleteRecords and DescribeLogs. */
 import type { LogCompactor } from '../../../log/compaction/compaction.ts'
-import type { LogDescription } from '../../../log/partition-log.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type * as messages from '../../../protocol/gen/tidemark/v1/log.ts'
+import type { Internal } from '../../../protocol/grpc/entry-errors.ts'
+import { topicIdOf } from '../../../protocol/naming/ids.ts'
 import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
 import { stepBack } from '../../../protocol/records/offset-gaps.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
@@ -92,33 +94,11 @@ export interface ListOffsetsResult {
   readonly tombstones?: Pick<LogCompactor, 'appliedBelow' | 'expiredBelow'> | undefined
 }
 
-export interface DeleteRecordsPartition {
-  readonly topic: string
-  /** The expected id of the topic. If undefined, the topic is identified by name only. */
-  readonly topicId: string | undefined
-  readonly partition: number
-  /** Records below this offset are deleted. Undefined if the request omits it, which is an error. */
-  readonly before: number | 'high-watermark' | undefined
-}
+export type DiskUsage = messages.DiskUsage
+export type PartitionLogDescription = Internal<messages.PartitionLogDescription>
 
-export interface DeleteRecordsResult {
-  readonly topic: string
-  readonly partition: number
-  readonly error: TidemarkError | undefined
-  /** The new log start offset. Undefined on error. */
-  readonly logStartOffset: number | undefined
-}
-
-export interface PartitionLogDescription extends LogDescription {
-  readonly topic: string
-  readonly partition: number
-  /** Set if the high watermark may be too low: this node is not the leader, or is a new leader that has not established it yet. */
-  readonly error: TidemarkError | undefined
-  readonly highWatermark: number
-  /** Set only if the partition has had transactions. */
-  readonly lastStableOffset?: number
-  readonly gaps?: Partition['gaps']
-}
+/** Records below this offset are deleted. Undefined if the request omits it, which is an error. */
+type DeletionEnd = number | 'high-watermark' | undefined
 
 /**
  * Resolves positions such as `earliest` or a timestamp to offsets, on partitions that this node leads. Returns one result per partition, in
@@ -279,38 +259,39 @@ export async function epochEnds({ access }: RequestContext, broker: LogsDeps, qu
 export async function deleteRecords(
   context: RequestContext,
   broker: LogsDeps,
-  partitions: readonly DeleteRecordsPartition[],
-): Promise<DeleteRecordsResult[]> {
+  { partitions }: messages.DeleteRecordsRequest,
+): Promise<Internal<messages.DeleteRecordsResponse>> {
   broker.checkServing()
   checkCount('partitions', partitions.length, PARTITIONS_MAX)
-  return Promise.all(
-    partitions.map(async ({ topic, topicId, partition: number, before }): Promise<DeleteRecordsResult> => {
-      try {
-        context.access.check('delete', 'topic', topic)
-        if (isInternalTopic(topic)) throw new TidemarkError('INVALID_REQUEST', `topic ${topic} is internal: only tidemark deletes from it`)
-        await broker.catchUp.ensureAll([{ topic, topicId, partition: number }])
-        const partition = broker.partitions.find(topic, number, topicId)
-        partition.checkLeadership(undefined)
-        if (partition.isMirrored) throw mirroredError(topic, 'delete records of')
-        if (dependsOnEnd(partition, before)) await confirmLeadership(broker, partition)
-        const logStartOffset = await partition.records.deleteRecordsBefore(newLogStart(partition, before))
-        // Audit now: the records are deleted on the leader even if waiting for the followers fails.
-        const details = `partition ${number} below ${logStartOffset}`
-        broker.audit?.changed(context, { action: 'delete-records', type: 'topic', name: topic, details })
-        await waitForReplicasToDelete(broker, partition, logStartOffset)
-        return { topic, partition: number, error: undefined, logStartOffset }
-      } catch (error) {
-        return { topic, partition: number, error: TidemarkError.from(error), logStartOffset: undefined }
-      }
-    }),
-  )
+  const results = partitions.map(async ({ topic, topicId: idBytes, partition: number, target }) => {
+    const topicId = topicIdOf(idBytes)
+    const before = target?.$case === 'all' ? (target.value ? 'high-watermark' : undefined) : target?.value
+    try {
+      context.access.check('delete', 'topic', topic)
+      if (isInternalTopic(topic)) throw new TidemarkError('INVALID_REQUEST', `topic ${topic} is internal: only tidemark deletes from it`)
+      await broker.catchUp.ensureAll([{ topic, topicId, partition: number }])
+      const partition = broker.partitions.find(topic, number, topicId)
+      partition.checkLeadership(undefined)
+      if (partition.isMirrored) throw mirroredError(topic, 'delete records of')
+      if (dependsOnEnd(partition, before)) await confirmLeadership(broker, partition)
+      const logStartOffset = await partition.records.deleteRecordsBefore(newLogStart(partition, before))
+      // Audit now: the records are deleted on the leader even if waiting for the followers fails.
+      const details = `partition ${number} below ${logStartOffset}`
+      broker.audit?.changed(context, { action: 'delete-records', type: 'topic', name: topic, details })
+      await waitForReplicasToDelete(broker, partition, logStartOffset)
+      return { topic, partition: number, error: undefined, logStartOffset }
+    } catch (error) {
+      return { topic, partition: number, error: TidemarkError.from(error), logStartOffset: 0 }
+    }
+  })
+  return { partitions: await Promise.all(results) }
 }
 
 /**
  * Whether a deletion would be refused, or would have no effect, only because of where this log ends. The followers do not confirm such a
  * result, and a deposed leader lacks its successor's records. Other deletions need no controller, so that they can free a full disk.
  */
-function dependsOnEnd({ highWatermark, metadata, records }: Partition, before: DeleteRecordsPartition['before']): boolean {
+function dependsOnEnd({ highWatermark, metadata, records }: Partition, before: DeletionEnd): boolean {
   if (before === undefined || metadata.replicas.length === 1) return false
   return before === 'high-watermark' ? records.logStartOffset >= highWatermark : before > highWatermark
 }
@@ -328,7 +309,7 @@ function waitForReplicasToDelete({ runtime }: LogsDeps, partition: Partition, lo
   return promise
 }
 
-function newLogStart(partition: Partition, before: DeleteRecordsPartition['before']): number {
+function newLogStart(partition: Partition, before: DeletionEnd): number {
   if (before === undefined) throw new TidemarkError('INVALID_REQUEST', 'deleting records requires either an offset or `all`')
   const { highWatermark, name } = partition
   partition.checkWatermarkKnown()
@@ -376,11 +357,6 @@ export async function describeDataDir({ access }: RequestContext, { config, runt
     runtime.files.totalBytes(path).catch(() => undefined),
   ])
   return { path, freeBytes, totalBytes }
-}
-
-export interface DiskUsage extends Omit<DataDirDescription, 'path'> {
-  /** Size of the segments of all replicas on this node. */
-  readonly logBytes: number
 }
 
 /**

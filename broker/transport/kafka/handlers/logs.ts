@@ -2,7 +2,6 @@
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import {
   type DataDirDescription,
-  type DeleteRecordsResult,
   deleteRecords,
   describeDataDir,
   describeLogs,
@@ -23,22 +22,22 @@ export async function handleDeleteRecords(
   const requested = topics.flatMap(({ name, partitions }) =>
     partitions.map(({ partitionIndex, offset }) => ({
       topic: name,
-      topicId: undefined,
+      topicId: Buffer.alloc(0),
       partition: partitionIndex,
-      before: offset === HIGH_WATERMARK ? ('high-watermark' as const) : offset,
+      target: offset === HIGH_WATERMARK ? ({ $case: 'all', value: true } as const) : ({ $case: 'beforeOffset', value: offset } as const),
     })),
   )
-  const results = (
-    await deleteRecords(context, broker, requested).catch((error: unknown) =>
-      requested.map(({ topic, partition }) => ({ topic, partition, error: TidemarkError.from(error), logStartOffset: undefined })),
-    )
-  ).values()
+  const response = await deleteRecords(context, broker, { partitions: requested }).catch((error: unknown) => ({
+    partitions: requested.map(() => ({ error: TidemarkError.from(error), logStartOffset: 0 })),
+  }))
+  const results = response.partitions.values()
   return {
     topics: topics.map(({ name, partitions }) => ({
       name,
       partitions: partitions.map(({ partitionIndex }) => {
-        const { error, logStartOffset = -1 } = results.next().value as DeleteRecordsResult
-        return { partitionIndex, lowWatermark: logStartOffset, errorCode: error === undefined ? KAFKA_CODE.none : kafkaCodeOf(error) }
+        const { error, logStartOffset } = results.next().value as (typeof response.partitions)[number]
+        if (error !== undefined) return { partitionIndex, lowWatermark: -1, errorCode: kafkaCodeOf(error) }
+        return { partitionIndex, lowWatermark: logStartOffset, errorCode: KAFKA_CODE.none }
       }),
     })),
   }
