@@ -92,7 +92,7 @@ export class CrashDetector {
       if (node.fenced || node.shuttingDown) stopWatching(peer)
       else if (peer.watch === undefined) {
         peer.watch = new AbortController()
-        // The watch rejects when it is stopped, or if the channels cannot be loaded, which `LazyChannels` logs.
+        // The watch rejects when it is stopped.
         this.#watch(peer, peer.watch.signal).catch(() => {})
       }
     }

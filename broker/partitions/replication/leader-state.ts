@@ -126,10 +126,6 @@ export class LeaderState {
     return this.#isr.filter((nodeId) => this.#rules.hasRoom(nodeId)).length < this.#minIsr
   }
 
-  get hasProposal(): boolean {
-    return this.#proposal !== undefined
-  }
-
   /** Applies partition state from the controller. State with an old partition epoch is ignored. */
   update({ replicas, isr, elr, partitionEpoch }: IsrState): void {
     if (partitionEpoch <= this.#partitionEpoch) return

@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { digestOfToken, SESSION_MS } from '../../../broker/access/logins.ts'
+import { NodeSecret } from '../../../broker/access/node-secret.ts'
 import { PendingExchanges } from '../../../broker/access/pending-exchanges.ts'
 import { wrongPassword } from '../../../broker/access/scram-exchange.ts'
 import type { AccessEntry } from '../../../controller/metadata/access.ts'
@@ -41,7 +42,8 @@ describe('a password', () => {
 describe('a session', () => {
   it('is valid on every node for an hour, or until the password changes', async () => {
     const metadata = new GuardedMetadata()
-    const [one, other] = [await metadata.guard(), await metadata.guard()]
+    const secret = new NodeSecret('the secret of this cluster')
+    const [one, other] = [await metadata.guard({}, secret), await metadata.guard({}, secret)]
     metadata.change(await passwordOf('app', 'x'))
     const token = one.logins.sessionOf(await one.logins.checkPassword('app', 'x'))?.token ?? ''
     expect(other.logins.checkToken(token)).toMatchObject({ user: 'app' })

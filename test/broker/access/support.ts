@@ -9,12 +9,10 @@ import { defaultNodeConfig } from '../../../broker/config/config.ts'
 import type { AuthSettings } from '../../../broker/config/node-config.ts'
 import type { AccessEntry } from '../../../controller/metadata/access.ts'
 import { MetadataView } from '../../../controller/feed/metadata-view.ts'
-import { RegisterNodeRecord } from '../../../protocol/gen/tidemark/v1/metadata.ts'
 import { saltPassword, type ScramMechanism } from '../../../protocol/scram.ts'
 import { nodeRuntime } from '../../../runtime/node.ts'
 import { MemoryFiles } from '../../../testing/memory-files.ts'
 import { VirtualTime } from '../../sim/virtual-time.ts'
-import { fromPartial } from '../../support/partial-messages.ts'
 
 const SETTINGS: AuthSettings = { ...defaultNodeConfig().auth, mode: 'required' }
 
@@ -36,11 +34,6 @@ export class GuardedMetadata {
       audit,
       requestsClientCertificates: false,
     })
-  }
-
-  register(nodeId: number, version: string): void {
-    const value = fromPartial(RegisterNodeRecord, { nodeId, version, nodeEpoch: this.view.image.version + 1 })
-    this.view.apply(this.view.image.version, { records: [{ record: { $case: 'registerNode', value } }] })
   }
 
   change(entry: AccessEntry, removed = false): void {
