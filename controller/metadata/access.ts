@@ -80,39 +80,36 @@ function passwordKey(user: string, mechanism: string): string {
   return JSON.stringify(['scram', user, mechanism])
 }
 
-/** Returns the records that mark the owners of webhooks, routes, mirrors, queues and dead-letter targets as deleted, or remove the mark. */
-function ownerMarks(image: MetadataImage, isDeleted: ReadonlyMap<string, boolean>): MetadataRecord[] {
+/** Returns the records that mark the owners of webhooks, routes, mirrors, queues and dead-letter targets as deleted. */
+function ownerMarks(image: MetadataImage, deleted: ReadonlySet<string>): MetadataRecord[] {
   return [
-    ...markOwners(image.pushes.values(), isDeleted).map((webhook) => webhookRecord(webhook.name, webhook)),
-    ...markOwners(image.routes.values(), isDeleted).map((route) => routeRecord(route.name, route)),
-    ...markOwners(image.mirrors.values(), isDeleted).map((mirror) => mirrorRecord(mirror.name, mirror)),
-    ...markOwners(image.topology.queues.values(), isDeleted).map((value) => topologyRecord({ $case: 'queue', value })),
-    ...targetOwnerMarks(image, isDeleted),
+    ...markOwners(image.pushes.values(), deleted).map((webhook) => webhookRecord(webhook.name, webhook)),
+    ...markOwners(image.routes.values(), deleted).map((route) => routeRecord(route.name, route)),
+    ...markOwners(image.mirrors.values(), deleted).map((mirror) => mirrorRecord(mirror.name, mirror)),
+    ...markOwners(image.topology.queues.values(), deleted).map((value) => topologyRecord({ $case: 'queue', value })),
+    ...targetOwnerMarks(image, deleted),
   ]
 }
 
 /**
- * Returns, for each principal that is removed or whose credentials change, whether the user counts as deleted afterwards.
+ * Returns the principals of the users whom the changes delete.
  *
  * Removing a user's password deletes the user if no other credential remains, because that is how Kafka's tools delete users. Revoking the
  * last token does not delete the user, who may still have a client certificate or an OIDC account.
  */
-function deletedUsers({ access }: MetadataImage, changes: readonly AccessRecord[], removed: ReadonlySet<string>): Map<string, boolean> {
+function deletedUsers({ access }: MetadataImage, changes: readonly AccessRecord[], removed: ReadonlySet<string>): Set<string> {
   const isCredential = (entry: AccessEntry | undefined) => entry?.$case === 'scram' || entry?.$case === 'token'
-  const isDeleted = new Map([...removed].map((user) => [`User:${user}`, true]))
-  if (!changes.some(({ entry }) => isCredential(entry))) return isDeleted
+  const deleted = new Set([...removed].map((user) => `User:${user}`))
+  if (!changes.some(({ entry }) => isCredential(entry))) return deleted
   const credentials = new Map([...access].filter(([, entry]) => isCredential(entry)))
   for (const { entry, removed: isRemoved } of changes) {
     if (!isCredential(entry)) continue
-    if (!isRemoved || entry.$case === 'scram') isDeleted.set(`User:${entry.value.user}`, true)
+    if (isRemoved && entry.$case === 'scram') deleted.add(`User:${entry.value.user}`)
     if (isRemoved) credentials.delete(accessKey(entry))
     else credentials.set(accessKey(entry), entry)
   }
-  for (const entry of credentials.values()) {
-    const principal = `User:${ownerOf(entry)}`
-    if (isDeleted.has(principal)) isDeleted.set(principal, false)
-  }
-  return isDeleted
+  for (const entry of credentials.values()) deleted.delete(`User:${ownerOf(entry)}`)
+  return deleted
 }
 
 /** The users who have a password or a token. */

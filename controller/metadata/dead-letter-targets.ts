@@ -72,8 +72,8 @@ export function deadLetterRecords(topicId: string, deadLetters: DeadLetterState 
   return deadLetters === undefined ? [] : [{ record: { $case: 'topicConfig', value: { topicId, key: '', deadLetters } } }]
 }
 
-/** Returns the records that mark the owners of targets as deleted, or remove the mark. `isDeleted` is keyed by principal. */
-export function targetOwnerMarks({ topics }: MetadataImage, isDeleted: ReadonlyMap<string, boolean>): MetadataRecord[] {
+/** Returns the records that mark the owners of targets as deleted. */
+export function targetOwnerMarks({ topics }: MetadataImage, deleted: ReadonlySet<string>): MetadataRecord[] {
   const owned = topics.values().flatMap(({ topicId, deadLetters }) => (deadLetters === undefined ? [] : [{ ...deadLetters, topicId }]))
-  return markOwners(owned, isDeleted).flatMap(({ topicId, ...state }) => deadLetterRecords(topicId, state))
+  return markOwners(owned, deleted).flatMap(({ topicId, ...state }) => deadLetterRecords(topicId, state))
 }

@@ -15,11 +15,7 @@ export function deletedOwnerOf({ owner }: Owned): string | undefined {
   return owner.startsWith(DELETED) ? owner.slice(DELETED.length) : undefined
 }
 
-/** Marks owners as deleted (true) or removes the mark (false), and returns the entries that change. `isDeleted` is keyed by principal. */
-export function markOwners<Entry extends Owned>(entries: Iterable<Entry>, isDeleted: ReadonlyMap<string, boolean>): Entry[] {
-  return [...entries].flatMap((entry) => {
-    const principal = deletedOwnerOf(entry) ?? entry.owner
-    const owner = isDeleted.get(principal) ? `${DELETED}${principal}` : principal
-    return !isDeleted.has(principal) || owner === entry.owner ? [] : [{ ...entry, owner }]
-  })
+/** Returns the entries of the deleted principals, with marked owners. The mark outlasts a new user with the same name. */
+export function markOwners<Entry extends Owned>(entries: Iterable<Entry>, deleted: ReadonlySet<string>): Entry[] {
+  return [...entries].filter(({ owner }) => deleted.has(owner)).map((entry) => ({ ...entry, owner: DELETED + entry.owner }))
 }
