@@ -2,7 +2,6 @@
  * Handwritten codecs for replica fetches, whose messages have an entry for every changed partition. Encoding a response passes the batches
  * as separate pieces, and decoding returns them as slices of the received message. A property test verifies compatibility with the generated code.
  */
-import type * as grpc from '@grpc/grpc-js'
 import { ErrorDetail } from '../gen/tidemark/v1/errors.ts'
 import {
   EpochEnd,
