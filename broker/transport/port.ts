@@ -14,29 +14,18 @@ import { DIRECT_PREFACE } from '../../protocol/grpc/direct-stream.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Log, Timers } from '../../runtime/runtime.ts'
 import { startHandshakeTimer } from './handshake-timer.ts'
+import type { NodeConfig } from '../config/node-config.ts'
 import type { ListenAddress } from '../config/setting-values.ts'
 import type { AddressLimits } from '../limits/address-limits.ts'
 import type { Protocol } from '../monitoring/node-status.ts'
 
-export interface PortOptions {
-  readonly listen: readonly ListenAddress[]
-  /** The maximum number of open connections, on all listeners together. */
-  readonly connectionsMax: number
-  readonly handshakeTimeoutMs: number
-}
-
-/**
- * Receives connections once their protocol is known. The bytes read for detection have been pushed back. `listenerIndex` identifies the
- * listener that accepted the socket.
- */
 export interface PortHandlers {
-  http2(socket: net.Socket, listenerIndex: number): void
-  http1(socket: net.Socket, listenerIndex: number): void
-  /** `number` increases in the order in which connections were accepted, which can differ from the order of their first bytes. */
-  kafka(socket: net.Socket, listenerIndex: number, number: number): void
-  amqp(socket: net.Socket, listenerIndex: number): void
-  stomp(socket: net.Socket, listenerIndex: number): void
-  direct(socket: net.Socket, listenerIndex: number): void
+  /**
+   * Receives connections once their protocol is known. The bytes read for detection have been pushed back. `listenerIndex` identifies the
+   * listener that accepted the socket. `number` increases in the order in which connections were accepted, which can differ from the order
+   * of their first bytes.
+   */
+  readonly serve: Readonly<Record<DetectedProtocol, (socket: net.Socket, listenerIndex: number, number: number) => void>>
   /** The TLS handshake with `peer` has completed. */
   secured(peer: string, tlsSocket: TLSSocket): void
   /** Sends `error` to the client in its own protocol, and closes the connection. */
@@ -44,6 +33,8 @@ export interface PortHandlers {
   /** The connection of `peer` has closed, so its state can be released. */
   closed(peer: string): void
 }
+
+type PortConfig = Pick<NodeConfig, 'listen' | 'limits'>
 
 /** The part of `TlsAcceptor` that the listeners use. */
 export interface PortTls {
@@ -77,60 +68,35 @@ interface Accepted {
 }
 
 export class Ports {
+  /** See `PortStats`. */
+  readonly stats = {
+    connectionCount: 0,
+    refusedCount: 0,
+    refusedByAddressCount: 0,
+    unknownCount: 0,
+    tlsCount: 0,
+    protocols: { grpc: 0, http: 0, kafka: 0, amqp: 0, stomp: 0 },
+  }
   readonly #servers: readonly net.Server[]
-  readonly #options: PortOptions
+  readonly #config: PortConfig
   readonly #handlers: PortHandlers
   readonly #timers: Timers
   readonly #log: Log
   readonly #addresses: AddressLimits
   readonly #tls: PortTls | undefined
   readonly #sockets = new Set<net.Socket>()
-  readonly #protocols: Record<Protocol, number> = { grpc: 0, http: 0, kafka: 0, amqp: 0, stomp: 0 }
   #acceptedCount = 0
-  #refusedCount = 0
-  #refusedByAddressCount = 0
-  #unknownCount = 0
-  #tlsCount = 0
 
-  constructor(options: PortOptions, handlers: PortHandlers, timers: Timers, log: Log, addresses: AddressLimits, tls?: PortTls) {
-    this.#options = options
+  constructor(config: PortConfig, handlers: PortHandlers, timers: Timers, log: Log, addresses: AddressLimits, tls?: PortTls) {
+    this.#config = config
     this.#addresses = addresses
     this.#tls = tls
     this.#handlers = handlers
     this.#timers = timers
     this.#log = log
-    this.#servers = options.listen.map((_, listenerIndex) =>
+    this.#servers = config.listen.map((_, listenerIndex) =>
       net.createServer({ noDelay: true }, (socket) => this.#accept(socket, listenerIndex)),
     )
-  }
-
-  get connectionCount(): number {
-    return this.#sockets.size
-  }
-
-  /** Connections refused because there were too many. */
-  get refusedCount(): number {
-    return this.#refusedCount
-  }
-
-  /** Connections refused because one address had too many. */
-  get refusedByAddressCount(): number {
-    return this.#refusedByAddressCount
-  }
-
-  /** Connections closed because their protocol was not recognized. */
-  get unknownCount(): number {
-    return this.#unknownCount
-  }
-
-  /** Open connections with TLS. */
-  get tlsCount(): number {
-    return this.#tlsCount
-  }
-
-  /** Open connections per protocol. */
-  get protocols(): Readonly<Record<Protocol, number>> {
-    return this.#protocols
   }
 
   /**
@@ -147,7 +113,7 @@ export class Ports {
   }
 
   #open(server: net.Server, listenerIndex: number): Promise<number> {
-    const { host, port } = this.#options.listen[listenerIndex] as ListenAddress
+    const { host, port } = this.#config.listen[listenerIndex] as ListenAddress
     return new Promise((resolve, reject) => {
       const failed = (error: NodeJS.ErrnoException): void => reject(listenError(error, host, port))
       server.once('error', failed)
@@ -180,25 +146,27 @@ export class Ports {
 
   #accept(socket: net.Socket, listenerIndex: number): void {
     socket.on('error', (error) => this.#log.debug('connection.failed', { peer: peerOf(socket), error }))
-    if (this.#sockets.size >= this.#options.connectionsMax) {
-      this.#refusedCount++
-      this.#log.warn('connection.refused', { peer: peerOf(socket), connectionsMax: this.#options.connectionsMax })
+    if (this.#sockets.size >= this.#config.limits.connectionsMax) {
+      this.stats.refusedCount++
+      this.#log.warn('connection.refused', { peer: peerOf(socket), connectionsMax: this.#config.limits.connectionsMax })
       socket.destroy()
       return
     }
     const { remoteAddress: host = '' } = socket
     const reason = this.#addresses.enter(host)
     if (reason !== undefined) {
-      this.#refusedByAddressCount++
+      this.stats.refusedByAddressCount++
       this.#log.warn('connection.refused', { peer: peerOf(socket), reason })
       socket.destroy()
       return
     }
     this.#sockets.add(socket)
+    this.stats.connectionCount++
     const peer = peerOf(socket)
     socket.on('close', () => {
       this.#addresses.leave(host)
       this.#sockets.delete(socket)
+      this.stats.connectionCount--
       this.#handlers.closed(peer)
     })
     const accepted = { peer, listenerIndex, number: ++this.#acceptedCount }
@@ -207,7 +175,7 @@ export class Ports {
 
   /** Peeks at the first bytes of the connection, and calls `route` with them. */
   #sniff(socket: net.Socket, peer: string, route: (start: string) => void): void {
-    const deadline = startHandshakeTimer(this.#timers, this.#options.handshakeTimeoutMs, () => {
+    const deadline = startHandshakeTimer(this.#timers, this.#config.limits.handshakeTimeoutMs, () => {
       this.#log.info('connection.silent', { peer })
       socket.destroy()
     })
@@ -236,8 +204,8 @@ export class Ports {
       return
     }
     tls.accept(socket, (tlsSocket, refusal) => {
-      this.#tlsCount++
-      socket.once('close', () => this.#tlsCount--)
+      this.stats.tlsCount++
+      socket.once('close', () => this.stats.tlsCount--)
       tlsSocket.on('error', (error) => this.#log.debug('connection.failed', { peer, error }))
       this.#handlers.secured(peer, tlsSocket)
       this.#sniff(tlsSocket, peer, (first) => this.#route(tlsSocket, accepted, first, refusal))
@@ -247,7 +215,7 @@ export class Ports {
   #route(socket: net.Socket, { peer, listenerIndex, number }: Accepted, start: string, refusal: TidemarkError | undefined): void {
     const protocol = protocolOf(start)
     if (protocol === undefined) {
-      this.#unknownCount++
+      this.stats.unknownCount++
       this.#log.info('connection.unknown-protocol', { peer, firstBytes: Buffer.from(start, 'latin1').toString('hex') })
       socket.end('tidemark: this port serves gRPC (HTTP/2), HTTP/1.1, AMQP 0-9-1, STOMP and the Kafka protocol\n')
       socket.destroySoon()
@@ -259,14 +227,12 @@ export class Ports {
       return
     }
     if (protocol !== 'direct') this.#count(socket, protocol)
-    if (protocol === 'grpc') this.#handlers.http2(socket, listenerIndex)
-    else if (protocol === 'http') this.#handlers.http1(socket, listenerIndex)
-    else this.#handlers[protocol](socket, listenerIndex, number)
+    this.#handlers.serve[protocol](socket, listenerIndex, number)
   }
 
   #count(socket: net.Socket, protocol: Protocol, change = 1): void {
-    this.#protocols[protocol] += change
-    socket.once('close', () => (this.#protocols[protocol] -= change))
+    this.stats.protocols[protocol] += change
+    socket.once('close', () => (this.stats.protocols[protocol] -= change))
   }
 }
 

@@ -1,4 +1,4 @@
-/** Serves the connections of a protocol that uses the exchanges: AMQP or STOMP. */
+/** Serves the connections of AMQP, STOMP or direct streams, which share one receive budget for each protocol. */
 import type net from 'node:net'
 import type { Log } from '../../runtime/runtime.ts'
 import type { Broker } from '../broker.ts'
@@ -22,13 +22,14 @@ export class SessionServer<Detail> {
   readonly #readBudget: ReceiveBudget
   readonly #connections: OpenConnections
 
-  constructor(protocol: string, broker: Broker, log: Log, serve: (options: ConnectionOptions, detail?: Detail) => unknown) {
+  /** `content` names the receive budget in messages, such as `AMQP messages`. */
+  constructor(content: string, broker: Broker, log: Log, serve: (options: ConnectionOptions, detail?: Detail) => unknown) {
     const { config, runtime } = broker
     this.#broker = broker
     this.#log = log
     this.#serve = serve
     this.#connections = new OpenConnections(runtime.timers)
-    this.#readBudget = new ReceiveBudget(`bytes of ${protocol} messages being read`, config.limits.produceInflightBytesMax, runtime)
+    this.#readBudget = new ReceiveBudget(`bytes of ${content} being read`, config.limits.produceInflightBytesMax, runtime)
   }
 
   inject(socket: net.Socket, listenerIndex: number, detail?: Detail): void {

@@ -1,19 +1,21 @@
 /** The real network of a node: TCP listeners that each serve gRPC, HTTP, AMQP, STOMP and the Kafka protocol. */
 import type net from 'node:net'
+import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { Broker } from '../broker.ts'
 import type { Limits, NodeConfig } from '../config/node-config.ts'
 import { AddressLimits, type AddressLimitsOptions } from '../limits/address-limits.ts'
 import { quietLog } from '../limits/quiet-log.ts'
 import { AmqpConnection } from './amqp/connection.ts'
-import { DirectServer } from './direct/direct-server.ts'
+import { DirectConnection } from './direct/direct-connection.ts'
 import { openGrpcServer } from './grpc/services.ts'
+import { stillStarting } from './grpc/status.ts'
 import { createHttpServer } from './http/http-server.ts'
 import { KafkaServer } from './kafka/kafka-server.ts'
 import type { NodeNetwork } from './node-network.ts'
 import { Ports, peerOf } from './port.ts'
 import { refuse } from './refuse.ts'
-import { SessionServer } from './session-server.ts'
+import { type ConnectionOptions, SessionServer } from './session-server.ts'
 import { StompConnection } from './stomp/connection.ts'
 import type { Wire } from './wire.ts'
 
@@ -25,15 +27,19 @@ interface ProtocolServer<Detail> {
   drain(graceMs: number): Promise<void>
 }
 
-/** Creates a protocol's server for its first connection. While the node is starting or draining, the connection is closed instead. */
-function forBroker<Detail>(broker: () => Broker | undefined, create: (broker: Broker) => ProtocolServer<Detail>): ProtocolServer<Detail> {
+/** Creates a protocol's server for its first connection. While the node is starting or draining, it calls `turnAway` instead. */
+function forBroker<Detail>(
+  broker: () => Broker | undefined,
+  create: (broker: Broker) => ProtocolServer<Detail>,
+  turnAway = (socket: net.Socket): void => void socket.destroy(),
+): ProtocolServer<Detail> {
   let server: ProtocolServer<Detail> | undefined
   let isDraining = false
   return {
     inject(socket, listenerIndex, detail) {
       const present = broker()
       if (present !== undefined && !isDraining) server ??= create(present)
-      if (server === undefined) socket.destroy()
+      if (server === undefined) turnAway(socket)
       else server.inject(socket, listenerIndex, detail)
     },
     async drain(graceMs) {
@@ -61,7 +67,7 @@ function interNodeHosts({ nodeId, voters, join }: NodeConfig, broker: Broker | u
 export const tcpNetwork: NodeNetwork = {
   async listen(node, config, { clock, timers, log }: Runtime, tls) {
     const { broker, guard } = node
-    const { listen, limits } = config
+    const { limits } = config
     const quiet = quietLog(log, clock)
     const grpc = openGrpcServer(node, config, { clock, timers, log })
     const serveWebSocket = (socket: net.Socket, listenerIndex: number, wire: Wire): void => {
@@ -70,21 +76,34 @@ export const tcpNetwork: NodeNetwork = {
     }
     const http = createHttpServer({ broker, console: node.console, tls, clock, timers, serveWebSocket })
     const kafka = forBroker<number>(broker, (started) => new KafkaServer(started, quiet))
-    const amqp = forBroker(broker, (started) => new SessionServer('AMQP', started, quiet, (options) => new AmqpConnection(options)))
-    const stomp = forBroker<Wire>(
+    const sessions = (content: string, serve: (options: ConnectionOptions, wire?: Wire) => unknown) => (started: Broker) =>
+      new SessionServer(content, started, quiet, serve)
+    const amqp = forBroker(
       broker,
-      (started) => new SessionServer<Wire>('STOMP', started, quiet, (options, wire) => new StompConnection(options, wire)),
+      sessions('AMQP messages', (options) => new AmqpConnection(options)),
     )
-    const direct = new DirectServer(broker, timers)
+    const stomp = forBroker(
+      broker,
+      sessions('STOMP messages', (options, wire) => new StompConnection(options, wire)),
+    )
+    // A client that gets no error frame would conclude that the node does not support direct streams.
+    const direct = forBroker(
+      broker,
+      sessions('requests', (options) => new DirectConnection(options)),
+      (socket) => refuse(socket, 'direct', broker() === undefined ? stillStarting() : new TidemarkError('SHUTTING_DOWN'), timers),
+    )
     const ports = new Ports(
-      { listen, connectionsMax: limits.connectionsMax, handshakeTimeoutMs: limits.handshakeTimeoutMs },
+      config,
       {
-        http1: http.inject,
-        http2: (socket, listenerIndex) => grpc.inject(socket, listenerIndex, () => broker()?.disconnects?.forgetConnection(peerOf(socket))),
-        kafka: kafka.inject,
-        amqp: amqp.inject,
-        stomp: stomp.inject,
-        direct: (socket, listenerIndex) => direct.inject(socket, listenerIndex),
+        serve: {
+          http: http.inject,
+          grpc: (socket, listenerIndex) =>
+            grpc.inject(socket, listenerIndex, () => broker()?.disconnects?.forgetConnection(peerOf(socket))),
+          kafka: kafka.inject,
+          amqp: (socket, listenerIndex) => amqp.inject(socket, listenerIndex),
+          stomp: (socket, listenerIndex) => stomp.inject(socket, listenerIndex),
+          direct: (socket, listenerIndex) => direct.inject(socket, listenerIndex),
+        },
         refuse: (socket, protocol, error) => refuse(socket, protocol, error, timers),
         secured: (peer, tlsSocket) => {
           guard?.secured(peer)
@@ -104,7 +123,7 @@ export const tcpNetwork: NodeNetwork = {
     const opened = await ports.listen()
     return {
       ports: opened,
-      stats: ports,
+      stats: ports.stats,
       stop: () => ports.stopListening(),
       drain: async (graceMs) => {
         await Promise.all([grpc.shutdown(graceMs), ...[direct, kafka, amqp, stomp].map((server) => server.drain(graceMs))])

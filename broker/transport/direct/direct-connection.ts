@@ -26,9 +26,9 @@ import { decodeRequest, notFromNode } from '../grpc/requests.ts'
 import { serveWork } from '../grpc/services/work-calls.ts'
 import { REPLICA_FETCH, serveFollower } from '../grpc/services/replica-calls.ts'
 import { peerOf } from '../port.ts'
-import type { ReceiveBudget } from '../receive-budget.ts'
 import { receiveTimeoutMs, STALL_MS } from '../receive-timeouts.ts'
 import { readReused } from '../reused-reads.ts'
+import type { ConnectionOptions } from '../session-server.ts'
 import type { StreamCall, StreamCallEvents } from '../stream-call.ts'
 import { CALL_STREAM, serveCalls } from './call-stream.ts'
 
@@ -64,11 +64,8 @@ export class DirectConnection {
   #isFollower = false
   readonly #arrivedAt: number
 
-  /**
-   * `socket` must still have the direct stream preface (`TDMK`) as its first unread bytes. `listenerIndex` identifies the listener that
-   * accepted the socket.
-   */
-  constructor(broker: Broker, socket: net.Socket, listenerIndex: number, readBudget: ReceiveBudget) {
+  /** The socket must still have the direct stream preface (`TDMK`) as its first unread bytes. */
+  constructor({ broker, socket, listenerIndex, readBudget }: ConnectionOptions) {
     const { limits } = broker.config
     this.#broker = broker
     this.#reservations = new FrameReservations(readBudget, {
