@@ -1,42 +1,27 @@
 /** Converts gRPC API messages between protobuf JSON and the binary encoding, which the types in `gen/` read and write. */
 import { type DescMessage, type DescMethod, fromBinary, fromJson, type JsonValue, toBinary, toJson } from '@bufbuild/protobuf'
 import { thrownMessage } from '../../runtime/identity.ts'
-import type { ApiDescriptors } from '../grpc/api-descriptors.ts'
+import { ApiDescriptors } from '../grpc/api-descriptors.ts'
 import { TidemarkError } from '../errors.ts'
 
-/** JSON conversion for the request and response of one RPC. */
-export class CallMessages {
-  readonly #method: DescMethod
+/** Finds the RPC at `path`, such as `/tidemark.v1.Cluster/DescribeTopics`. Undefined for unknown and streaming RPCs. */
+export function unaryMethodAt(path: string): DescMethod | undefined {
+  const [, service = '', call = ''] = path.split('/')
+  return new ApiDescriptors().registry.getService(service)?.methods.find(({ name, methodKind }) => name === call && methodKind === 'unary')
+}
 
-  constructor(method: DescMethod) {
-    this.#method = method
-  }
-
-  /** Converts a JSON request to binary protobuf. If the JSON is invalid, throws `INVALID_REQUEST` with the name of the invalid field. */
-  encodeRequest(json: unknown): Buffer {
-    const { input } = this.#method
-    try {
-      return Buffer.from(toBinary(input, fromJson(input, json as JsonValue)))
-    } catch (error) {
-      throw new TidemarkError('INVALID_REQUEST', reasonOf(error, input), { cause: error, outcome: 'failed' })
-    }
-  }
-
-  /** Converts a binary protobuf response to JSON. Includes fields with default values, which protobuf JSON normally omits. */
-  decodeResponse(bytes: Uint8Array): unknown {
-    const { output } = this.#method
-    return toJson(output, fromBinary(output, bytes), { alwaysEmitImplicit: true })
+/** Converts a JSON request to binary protobuf. If the JSON is invalid, throws `INVALID_REQUEST` with the name of the invalid field. */
+export function requestFromJson({ input }: DescMethod, json: unknown): Buffer {
+  try {
+    return Buffer.from(toBinary(input, fromJson(input, json as JsonValue)))
+  } catch (error) {
+    throw new TidemarkError('INVALID_REQUEST', reasonOf(error, input), { cause: error, outcome: 'failed' })
   }
 }
 
-/**
- * Returns the JSON converter for the RPC at `path`, such as `/tidemark.v1.Cluster/DescribeTopics`. Undefined for unknown and streaming
- * RPCs.
- */
-export function messagesOf({ registry }: ApiDescriptors, path: string): CallMessages | undefined {
-  const [, service = '', call = ''] = path.split('/')
-  const method = registry.getService(service)?.methods.find(({ name }) => name === call)
-  return method?.methodKind === 'unary' ? new CallMessages(method) : undefined
+/** Converts a binary protobuf response to JSON. Includes fields with default values, which protobuf JSON normally omits. */
+export function responseToJson({ output }: DescMethod, bytes: Uint8Array): unknown {
+  return toJson(output, fromBinary(output, bytes), { alwaysEmitImplicit: true })
 }
 
 /** Shortens an error from the protobuf library, which names the message type and usually the field. */

@@ -42,7 +42,7 @@ function headersJson(headers: NamedHeaders, encoding: BufferEncoding): Readonly<
   )
 }
 
-function isText(content: Buffer | null): boolean {
+export function isText(content: Buffer | null): boolean {
   return content === null || isUtf8(content)
 }
 

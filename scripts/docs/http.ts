@@ -1,6 +1,5 @@
 /** Generates the HTTP reference from the OpenAPI document that nodes serve. */
 import { openApi } from '../../broker/transport/http/openapi.ts'
-import { ApiDescriptors } from '../../protocol/grpc/api-descriptors.ts'
 import { VERSION } from '../../protocol/version.ts'
 import { code, escaped, generatedFrom, link, page, table } from './markdown.ts'
 
@@ -41,7 +40,7 @@ const GRPC_PREFIX = 'POST /tidemark.v1.'
 const ENUM_VALUES_MAX = 20
 
 export function httpPage(): string {
-  const { paths, components } = openApi(new ApiDescriptors(), VERSION) as OpenApi
+  const { paths, components } = openApi(VERSION) as OpenApi
   const operations = Object.entries(paths).flatMap(([path, methods]) =>
     Object.entries(methods).map(([method, operation]) => ({ ...operation, route: `${method.toUpperCase()} ${path}` })),
   )

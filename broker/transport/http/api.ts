@@ -4,18 +4,18 @@
  * This does not use a web framework: there are a dozen routes with at most one path parameter each, and request bodies must be read under the node's
  * memory budget, which rules out a framework's body parsing.
  */
-import { ApiDescriptors } from '../../../protocol/grpc/api-descriptors.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
+import { PATH_PREFIX } from '../grpc/codecs.ts'
 import { stillStarting } from '../grpc/status.ts'
 import { handleSqs } from '../sqs/api.ts'
-import { ConnectCalls } from './connect-calls.ts'
+import { handleCall } from './connect-calls.ts'
 import { Console } from './console.ts'
 import { deferEvents, wantsEvents } from './event-stream.ts'
 import { accessOf, checkForwarding, contextOf, type Exchange, isRegistryRequest, pathOf, replyError, replyJson } from './exchange.ts'
 import type { HttpNode } from './http-node.ts'
-import { NodeGateway } from './node-gateway.ts'
+import { forwardToNode } from './node-gateway.ts'
 import { openApi } from './openapi.ts'
 import { handleOrigin } from './origins.ts'
 import { type BodyExchange, BodyMemory, contentType, RequestBody } from './request-body.ts'
@@ -33,12 +33,9 @@ const NODE_PREFIX = /^\/nodes\/(\d{1,10})(\/(?!nodes\/).*)$/
 
 export class Api {
   readonly #node: HttpNode
-  readonly #descriptors = new ApiDescriptors()
   readonly #bodyMemoryOf = ({ config, runtime }: Broker): BodyMemory => (this.#bodyMemory ??= new BodyMemory(config.limits, runtime))
   #bodyMemory: BodyMemory | undefined
-  #calls: ConnectCalls | undefined
   #console: Console | undefined
-  #gateway: NodeGateway | undefined
 
   constructor(node: HttpNode) {
     this.#node = node
@@ -69,16 +66,9 @@ export class Api {
     if (await handleOrigin(exchange, broker)) return
     const { request } = exchange
     const path = pathOf(request)
-    if (path === '/openapi.json' && request.method === 'GET') {
-      replyJson(exchange, 200, openApi(this.#descriptors, broker.status.version))
-      return
-    }
+    if (path === '/openapi.json' && request.method === 'GET') return replyJson(exchange, 200, openApi(broker.status.version))
     const [, nodeId, forwardedPath] = NODE_PREFIX.exec(request.url ?? '') ?? []
-    if (nodeId !== undefined && forwardedPath !== undefined) {
-      this.#gateway ??= new NodeGateway(broker, this.#node.tls)
-      await this.#gateway.forward(exchange, Number(nodeId), forwardedPath)
-      return
-    }
+    if (forwardedPath !== undefined) return forwardToNode(exchange, broker, this.#node.tls, Number(nodeId), forwardedPath)
     const body = new RequestBody(request, this.#bodyMemoryOf(broker))
     try {
       await this.#handleLocally({ ...exchange, body }, broker, path)
@@ -89,11 +79,7 @@ export class Api {
 
   async #handleLocally(exchange: BodyExchange, broker: Broker, path: string): Promise<void> {
     const { request } = exchange
-    if (path.startsWith('/tidemark.v1.') && request.method === 'POST') {
-      this.#calls ??= new ConnectCalls(broker, this.#descriptors)
-      await this.#calls.handle(exchange)
-      return
-    }
+    if (path.startsWith(PATH_PREFIX) && request.method === 'POST') return handleCall(exchange, broker)
     if (isRegistryRequest(request)) return handleRegistry(exchange, broker)
     if (await this.#handleConsole(exchange, broker)) return
     const { route, name } = routeOf(request.method, path)

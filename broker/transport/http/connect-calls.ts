@@ -3,10 +3,9 @@
  * or protobuf body. It uses the same handlers as the gRPC server.
  */
 import type http from 'node:http'
-import { ApiDescriptors } from '../../../protocol/grpc/api-descriptors.ts'
 import { encodeErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { ERRORS, TidemarkError } from '../../../protocol/errors.ts'
-import { type CallMessages, messagesOf } from '../../../protocol/json/json-messages.ts'
+import { requestFromJson, responseToJson, unaryMethodAt } from '../../../protocol/json/json-messages.ts'
 import { PLAIN_REQUEST_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX } from '../../../protocol/grpc/request-bounds.ts'
 import type { Access } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -30,57 +29,32 @@ export function isForClients(name: string): boolean {
   return name === AUTHENTICATE || Object.hasOwn(GRPC_PERMISSIONS, name)
 }
 
-export class ConnectCalls {
-  readonly #broker: Broker
-  readonly #descriptors: ApiDescriptors
-
-  constructor(broker: Broker, descriptors: ApiDescriptors) {
-    this.#broker = broker
-    this.#descriptors = descriptors
+export async function handleCall(exchange: BodyExchange, broker: Broker): Promise<void> {
+  try {
+    await invoke(exchange, broker)
+  } catch (error) {
+    replyConnectError(exchange, TidemarkError.from(error))
   }
+}
 
-  async handle(exchange: BodyExchange): Promise<void> {
-    try {
-      await this.#invoke(exchange)
-    } catch (error) {
-      replyConnectError(exchange, TidemarkError.from(error))
-    }
-  }
-
-  async #invoke(exchange: BodyExchange): Promise<void> {
-    const { request } = exchange
-    const path = pathOf(request)
-    const messages = this.#messagesOf(path)
-    const access = path === `${PATH_PREFIX}${AUTHENTICATE}` ? this.#broker.accessOf(exchange.peer) : await accessOf(this.#broker, exchange)
-    const isJson = isJsonCall(request)
-    const body = await exchange.body.read(bytesMaxOf(path, this.#broker.config.limits.requestBytesMax))
-    const json = isJson ? parseJson(body) : undefined
-    const bytes = isJson ? messages.encodeRequest(json) : body
-    if (isJson) checkSelections(path.slice(PATH_PREFIX.length), json)
-    const context = connectContext(exchange, this.#broker, access)
-    const response = await this.#call(context, path.slice(PATH_PREFIX.length) as MethodName, bytes)
-    if (isJson) replyJson(exchange, 200, messages.decodeResponse(response))
-    else reply(exchange, 200, 'application/proto', response)
-  }
-
-  /**
-   * Returns the converters between JSON and protobuf for the method at `path`. Throws `UNSUPPORTED` unless it is a unary method that
-   * clients may call.
-   */
-  #messagesOf(path: string): CallMessages {
-    const isKnown = path.startsWith(PATH_PREFIX) && isForClients(path.slice(PATH_PREFIX.length))
-    const messages = messagesOf(this.#descriptors, path)
-    if (isKnown && messages !== undefined) return messages
-    throw new TidemarkError('UNSUPPORTED', isKnown ? `${path} is a streaming method, which requires gRPC` : `unknown method ${path}`)
-  }
-
-  /** The request and the response are encoded as protobuf. */
-  async #call(context: RequestContext, name: MethodName, request: Buffer): Promise<Buffer> {
-    const codec = CODECS[name]
-    return codec.responseSerialize(
-      await runMethod(HTTP_METHODS[name] ?? METHODS[name], context, this.#broker, decodeRequest(codec, request)),
-    )
-  }
+async function invoke(exchange: BodyExchange, broker: Broker): Promise<void> {
+  const path = pathOf(exchange.request)
+  const name = path.slice(PATH_PREFIX.length) as MethodName
+  if (!isForClients(name)) throw new TidemarkError('UNSUPPORTED', `unknown method ${path}`)
+  const method = unaryMethodAt(path)
+  if (method === undefined) throw new TidemarkError('UNSUPPORTED', `${path} is a streaming method, which requires gRPC`)
+  const access = name === AUTHENTICATE ? broker.accessOf(exchange.peer) : await accessOf(broker, exchange)
+  const isJson = isJsonCall(exchange.request)
+  const body = await exchange.body.read(bytesMaxOf(name, broker.config.limits.requestBytesMax))
+  const json = isJson ? parseJson(body) : undefined
+  const bytes = isJson ? requestFromJson(method, json) : body
+  if (isJson) checkSelections(name, json)
+  const codec = CODECS[name]
+  const context = connectContext(exchange, broker, access)
+  const result = await runMethod(HTTP_METHODS[name] ?? METHODS[name], context, broker, decodeRequest(codec, bytes))
+  const response = codec.responseSerialize(result)
+  if (isJson) replyJson(exchange, 200, responseToJson(method, response))
+  else reply(exchange, 200, 'application/proto', response)
 }
 
 /**
@@ -114,7 +88,7 @@ function isJsonCall(request: http.IncomingMessage): boolean {
  * Returns the size limit of the request body. The limit for `Produce` is 40% above `requestBytesMax`, because JSON encodes batches in
  * base64.
  */
-function bytesMaxOf(path: string, requestBytesMax: number): number {
-  if (path === `${PATH_PREFIX}${AUTHENTICATE}`) return UNAUTHENTICATED_REQUEST_BYTES_MAX
-  return path === `${PATH_PREFIX}Log/Produce` ? Math.ceil(1.4 * requestBytesMax) : PLAIN_REQUEST_BYTES_MAX
+function bytesMaxOf(name: MethodName, requestBytesMax: number): number {
+  if (name === AUTHENTICATE) return UNAUTHENTICATED_REQUEST_BYTES_MAX
+  return name === 'Log/Produce' ? Math.ceil(1.4 * requestBytesMax) : PLAIN_REQUEST_BYTES_MAX
 }

@@ -17,7 +17,7 @@ import { isNodeReady, type NodeHealth, nodeHealth } from '../../monitoring/opera
 import { renderMetrics } from '../../monitoring/operations/metrics.ts'
 import { peerOf } from '../port.ts'
 import { Api } from './api.ts'
-import { accessOf, challengeOf, clientAddressOf, contextOf, type Exchange, pathOf, reply, setErrorHeaders } from './exchange.ts'
+import { accessOf, challengeOf, clientAddressOf, contextOf, type Exchange, pathOf, reply, replyJson, setErrorHeaders } from './exchange.ts'
 import type { HttpNode } from './http-node.ts'
 import { renderMetricTargets } from './metric-targets.ts'
 import { httpStatusOf } from './status.ts'
@@ -40,6 +40,8 @@ const CHECK_EVERY_MS = 1000
 
 const METRICS_CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
+const STARTING_HEALTH = { status: 'unhealthy', state: 'starting', reasons: [{ code: 'NOT_SERVING', message: 'the node is starting' }] }
+
 const HEALTH_PAGES: ReadonlySet<string> = new Set(['/livez', '/readyz', '/healthz', '/metrics', '/metrics/targets'])
 
 /** Limits the `upgrade` event to WebSockets at `/ws`. Other offers, such as the `h2c` of Java's client, stay ordinary requests. */
@@ -57,8 +59,7 @@ export function createHttpServer(node: HttpNode): HttpServer {
   const { broker, timers } = node
   const listenerIndexes = new WeakMap<net.Socket, number>()
   const slices = new TimeSlices(node, SLICE_MS, REQUESTS_PER_TURN)
-  // Created for the first request, because it parses the descriptors of the API.
-  let api: Api | undefined
+  const api = new Api(node)
   const server = createServer(
     {
       shouldUpgradeCallback: isWebSocketRequest,
@@ -80,9 +81,7 @@ export function createHttpServer(node: HttpNode): HttpServer {
       // If another node has relayed the request, the client has no connection to this node whose closing would release its per-connection
       // state. Release that state when the response closes.
       if (exchange.peer !== peerOf(request.socket)) response.once('close', () => broker()?.connectionClosed(exchange.peer))
-      const handled = HEALTH_PAGES.has(pathOf(request))
-        ? serveHealthPage(broker(), exchange)
-        : slices.run(() => (api ??= new Api(node)).handle(exchange))
+      const handled = HEALTH_PAGES.has(pathOf(request)) ? serveHealthPage(broker(), exchange) : slices.run(() => api.handle(exchange))
       handled.catch((error: unknown) => {
         broker()?.runtime.log.error('http.failed', { path: request.url, error })
         if (!response.headersSent) reply(exchange, 500, 'text/plain', 'internal error\n')
@@ -128,35 +127,24 @@ async function serveHealthPage(broker: Broker | undefined, exchange: Exchange): 
   switch (pathOf(request)) {
     case '/livez':
       // Any response shows that the event loop is running.
-      reply(exchange, 200, 'text/plain', 'ok\n')
-      return
+      return reply(exchange, 200, 'text/plain', 'ok\n')
     case '/readyz': {
-      const isReady = broker !== undefined && isNodeReady(broker)
-      reply(
-        exchange,
-        isReady ? 200 : 503,
-        'text/plain',
-        isReady ? 'ok\n' : `${broker?.state === 'serving' ? 'fenced, isolated or behind a broken link' : (broker?.state ?? 'starting')}\n`,
-      )
-      return
+      if (broker !== undefined && isNodeReady(broker)) return reply(exchange, 200, 'text/plain', 'ok\n')
+      const state = broker?.state === 'serving' ? 'fenced, isolated or behind a broken link' : (broker?.state ?? 'starting')
+      return reply(exchange, 503, 'text/plain', `${state}\n`)
     }
     case '/healthz': {
-      const health = broker === undefined ? undefined : nodeHealth(contextOf(exchange, broker, FULL_ACCESS), broker)
-      const body = broker === undefined || health === undefined ? healthBody(undefined) : await healthFor(broker, exchange, health)
-      reply(exchange, health?.isHealthy === true ? 200 : 503, 'application/json', `${JSON.stringify(body)}\n`)
-      return
+      if (broker === undefined) return replyJson(exchange, 503, STARTING_HEALTH)
+      const health = nodeHealth(contextOf(exchange, broker, FULL_ACCESS), broker)
+      return replyJson(exchange, health.isHealthy ? 200 : 503, await healthFor(broker, exchange, health))
     }
-    case '/metrics': {
-      if (broker === undefined) reply(exchange, 200, METRICS_CONTENT_TYPE, '')
-      else await serveMonitoring(broker, exchange, METRICS_CONTENT_TYPE, renderMetrics)
-      return
-    }
-    case '/metrics/targets': {
+    case '/metrics':
+      if (broker === undefined) return reply(exchange, 200, METRICS_CONTENT_TYPE, '')
+      return serveMonitoring(broker, exchange, METRICS_CONTENT_TYPE, renderMetrics)
+    case '/metrics/targets':
       // After an error, Prometheus keeps its previous targets. An empty list would remove them.
-      if (broker === undefined) reply(exchange, 503, 'text/plain', 'starting\n')
-      else await serveMonitoring(broker, exchange, 'application/json', renderMetricTargets)
-      return
-    }
+      if (broker === undefined) return reply(exchange, 503, 'text/plain', 'starting\n')
+      return serveMonitoring(broker, exchange, 'application/json', renderMetricTargets)
   }
 }
 
@@ -172,8 +160,9 @@ async function serveMonitoring(
     const refusal = access.refusal('describe', 'cluster', CLUSTER_NAME)
     if (refusal !== undefined) throw access.principal === ANONYMOUS ? new TidemarkError('UNAUTHENTICATED', refusal.message) : refusal
   } catch (caught) {
-    replyTextError(exchange, TidemarkError.from(caught))
-    return
+    const error = TidemarkError.from(caught)
+    setErrorHeaders(exchange, error)
+    return reply(exchange, httpStatusOf(error), 'text/plain', `${error.message}\n`)
   }
   reply(exchange, 200, contentType, await render(contextOf(exchange, broker, access), broker))
 }
@@ -182,30 +171,14 @@ async function serveMonitoring(
  * Returns the body of `/healthz`, with only the status unless the caller has `describe` on the cluster. A reason that names a partition
  * also requires `describe` on its topic.
  */
-async function healthFor(broker: Broker, exchange: Exchange, health: NodeHealth): Promise<Readonly<Record<string, unknown>>> {
-  let access: Access
-  try {
-    access = await accessOf(broker, exchange)
-  } catch {
-    return { status: healthBody(health).status }
-  }
-  if (!access.allows('describe', 'cluster', CLUSTER_NAME)) return { status: healthBody(health).status }
+async function healthFor(broker: Broker, exchange: Exchange, { isHealthy, isReady, ...health }: NodeHealth): Promise<object> {
+  const status = isHealthy ? 'healthy' : 'unhealthy'
+  const access = await accessOf(broker, exchange).catch(() => undefined)
+  if (!access?.allows('describe', 'cluster', CLUSTER_NAME)) return { status }
   const reasons = health.reasons.map(({ code, message }) => {
     const topics = [...message.matchAll(/([\w.-]+)-\d+\b/g)].map(([, topic = '']) => topic)
     const isHidden = topics.some((topic) => broker.view.image.topics.has(topic) && !access.allows('describe', 'topic', topic))
     return { code, message: isHidden ? `the details name a topic that ${access.principal} may not describe` : message }
   })
-  return healthBody({ ...health, reasons, warnings: [...health.warnings, ...featureWarnings(access, broker)] })
-}
-
-function replyTextError(exchange: Exchange, error: TidemarkError): void {
-  setErrorHeaders(exchange, error)
-  reply(exchange, httpStatusOf(error), 'text/plain', `${error.message}\n`)
-}
-
-function healthBody(health: NodeHealth | undefined): Readonly<Record<string, unknown>> {
-  if (health === undefined)
-    return { status: 'unhealthy', state: 'starting', reasons: [{ code: 'NOT_SERVING', message: 'the node is starting' }] }
-  const { isHealthy, isReady, ...rest } = health
-  return { status: isHealthy ? 'healthy' : 'unhealthy', ready: isReady, ...rest }
+  return { status, ready: isReady, ...health, reasons, warnings: [...health.warnings, ...featureWarnings(access, broker)] }
 }

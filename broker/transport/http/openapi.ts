@@ -1,5 +1,5 @@
 /** `/openapi.json`: describes the routes for client generators. The gRPC methods are derived from their protobuf descriptors. */
-import type { ApiDescriptors } from '../../../protocol/grpc/api-descriptors.ts'
+import { ApiDescriptors } from '../../../protocol/grpc/api-descriptors.ts'
 import { ERRORS } from '../../../protocol/errors.ts'
 import { JOB_STATE_NAMES } from '../../../protocol/jobs/job-states.ts'
 import { type CallSchema, schemasOf } from '../../../protocol/json/json-schema.ts'
@@ -121,8 +121,8 @@ const OWN_SCHEMAS: Fields = {
   ConnectError: object({ code: text, message: text, details: list(object({ type: text, value: text, debug: ref('Error') })) }),
 }
 
-export function openApi(descriptors: ApiDescriptors, version: string): object {
-  const { calls, schemas } = schemasOf(descriptors, isForClients)
+export function openApi(version: string): object {
+  const { calls, schemas } = schemasOf(new ApiDescriptors(), isForClients)
   return {
     openapi: '3.1.0',
     info: { title: 'tidemark', version, description: 'A distributed commit log. Any node accepts requests.' },

@@ -4,7 +4,7 @@
  */
 import { isUtf8 } from 'node:buffer'
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
-import { recordJson } from '../../../protocol/json/record-json.ts'
+import { isText, recordJson } from '../../../protocol/json/record-json.ts'
 import { isJson, skipSpace } from '../../../protocol/json/json-check.ts'
 import type { SchemaNote } from '../../../schemas/framing.ts'
 import type { JsonObject } from './json.ts'
@@ -128,8 +128,4 @@ function* textPieces(bytes: Buffer): Generator<string> {
     yield bytes.toString('utf8', at, end)
     at = end
   }
-}
-
-function isText(content: Buffer | null): boolean {
-  return content === null || isUtf8(content)
 }

@@ -1,4 +1,4 @@
-/** Accepts WebSockets for STOMP. This module and the `ws` package are loaded by the first upgrade request. */
+/** Accepts WebSockets for STOMP. */
 import { isUtf8 } from 'node:buffer'
 import type http from 'node:http'
 import type net from 'node:net'
