@@ -7,9 +7,10 @@ import { formatAddress } from '../../protocol/naming/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { nearestName } from '../../protocol/naming/nearest-name.ts'
 import { durationAmbiguity } from '../../protocol/text/units.ts'
+import { invalidConfig } from '../../protocol/settings/setting-types.ts'
 import { parseRegistryUrl } from '../../schemas/http-transport.ts'
 import { checkKmsKey, checkStorageClass, parseArchiveEndpoint, parseArchiveRegion, parseArchiveUrl } from './archive-url.ts'
-import type { GroupSettings, Limits, NodeConfig, OidcSettings, QueueSettings, TlsSettings } from './node-config.ts'
+import type { NodeConfig, OidcSettings, TlsSettings } from './node-config.ts'
 import { NODE_SETTINGS, type Section } from './node-settings.ts'
 import { isLoopback, isSafeUrl, isWildcard, parseValue } from './setting-values.ts'
 
@@ -64,16 +65,10 @@ export function loadNodeConfig(sources: ConfigSources): LoadedConfig {
     // An empty variable counts as unset, because Compose files and shells commonly use it that way.
     const environment = sources.environment?.[environmentName(key)] || undefined
     const defaultText = defaults[key] ?? setting.defaultText
-    const [text, source]: [string, ConfigSource] =
-      flags[key] !== undefined
-        ? [flags[key], 'flag']
-        : environment !== undefined
-          ? [environment, 'environment']
-          : file[key] !== undefined
-            ? [file[key], 'file']
-            : [defaultText, 'default']
+    const given = { flag: flags[key], environment, file: file[key], default: defaultText }
+    const [source, text] = Object.entries(given).find(([, one]) => one !== undefined) as [ConfigSource, string]
     const ambiguity = setting.type.kind === 'duration' ? durationAmbiguity(text, key) : undefined
-    if (ambiguity !== undefined) throw new TidemarkError('INVALID_CONFIG', ambiguity)
+    if (ambiguity !== undefined) throw invalidConfig(ambiguity)
     const isUnset = text === '' && setting.defaultText === '' && setting.type.kind === 'duration'
     values[key] = isUnset ? undefined : parseValue(key, setting.type, text)
     const value = key === 'schema_registry_url' && text !== '' ? parseRegistryUrl(text).base : text
@@ -106,13 +101,12 @@ function stallTimeoutOf(explicitSessionTimeoutMs: number | undefined, electionTi
 /** Rejects incomplete TLS settings, which would give less protection than they suggest. */
 function checkTls(values: Readonly<Record<string, unknown>>, entries: readonly ConfigSourceEntry[]): void {
   const isGiven = (key: string): boolean => entries.some((entry) => entry.key === key && entry.source !== 'default' && entry.value !== '')
-  const invalid = (problem: string): TidemarkError => new TidemarkError('INVALID_CONFIG', problem)
   if (values['tls.mode'] === 'off') return
   const part = ['tls.key', 'tls.ca', 'tls.mode', 'tls.client_auth'].find(isGiven)
-  if (!isGiven('tls.cert') && part !== undefined) throw invalid(`${part} requires tls.cert, the certificate of this node`)
-  if (isGiven('tls.cert') && !isGiven('tls.key')) throw invalid('tls.cert requires tls.key, the file with its private key')
+  if (!isGiven('tls.cert') && part !== undefined) throw invalidConfig(`${part} requires tls.cert, the certificate of this node`)
+  if (isGiven('tls.cert') && !isGiven('tls.key')) throw invalidConfig('tls.cert requires tls.key, the file with its private key')
   if (values['tls.client_auth'] !== 'none' && !isGiven('tls.ca'))
-    throw invalid(`tls.client_auth=${String(values['tls.client_auth'])} requires tls.ca, the CAs to trust for client certificates`)
+    throw invalidConfig(`tls.client_auth=${String(values['tls.client_auth'])} requires tls.ca, the CAs to trust for client certificates`)
 }
 
 /** Rejects a memory budget so small that its unit must be missing. The nodes of `--cores` get shares of a value that has passed this check. */
@@ -120,7 +114,7 @@ function checkMemory({ limits, machine }: NodeConfig): void {
   const budgets = { 'limits.state_memory': limits.stateMemoryBytes, 'limits.compaction_memory': limits.compactionMemoryBytes }
   for (const [key, bytes] of Object.entries(budgets))
     if (bytes > 0 && bytes < 64 * 1024 && machine.nodeCount === 1)
-      throw new TidemarkError('INVALID_CONFIG', `${key} is ${bytes} bytes: set at least 64KiB, or 0 to derive it from the node's memory`)
+      throw invalidConfig(`${key} is ${bytes} bytes: set at least 64KiB, or 0 to derive it from the node's memory`)
 }
 
 function checkArchive({ archive: { url, endpoint, region, kmsKey, storageClass } }: NodeConfig): void {
@@ -133,77 +127,58 @@ function checkArchive({ archive: { url, endpoint, region, kmsKey, storageClass }
 
 /** Rejects addresses that other nodes and clients could not connect to. */
 function checkReachable({ listen, advertise, voters, join, nodeId }: NodeConfig): void {
-  const invalid = advertise.find(({ host, port }) => isWildcard(host) || port === 0)
-  if (invalid !== undefined)
-    throw new TidemarkError(
-      'INVALID_CONFIG',
-      `advertise contains ${formatAddress(invalid.host, invalid.port)}, which clients cannot connect to: use a specific host and port`,
+  const unusable = advertise.find(({ host, port }) => isWildcard(host) || port === 0)
+  if (unusable !== undefined)
+    throw invalidConfig(
+      `advertise contains ${formatAddress(unusable.host, unusable.port)}, which clients cannot connect to: use a specific host and port`,
     )
   if (listen.length > 1 && advertise.length > listen.length)
-    throw new TidemarkError(
-      'INVALID_CONFIG',
+    throw invalidConfig(
       `advertise has ${advertise.length} addresses but listen has only ${listen.length}: each advertised address needs its own listener`,
     )
   const [first] = listen
   const hasAddress = advertise.length > 0 || voters.some((voter) => voter.nodeId === nodeId)
   const hasOthers = voters.length > 0 || join.length > 0
   if (first !== undefined && isWildcard(first.host) && hasOthers && !hasAddress)
-    throw new TidemarkError(
-      'INVALID_CONFIG',
-      `listening on ${formatAddress(first.host, first.port)} gives other nodes no address to connect to: set advertise`,
-    )
+    throw invalidConfig(`listening on ${formatAddress(first.host, first.port)} gives other nodes no address to connect to: set advertise`)
 }
 
 /** Rejects authentication settings that cannot be enforced or have no effect. */
 function checkAuth({ auth, voters, join }: NodeConfig): void {
-  const invalid = (problem: string): TidemarkError => new TidemarkError('INVALID_CONFIG', problem)
   if (auth.mode === 'required' && voters.length + join.length > 0 && auth.clusterSecretFile === '')
-    throw invalid('auth.mode=required needs auth.cluster_secret_file in a cluster, so that nodes can authenticate each other')
+    throw invalidConfig('auth.mode=required needs auth.cluster_secret_file in a cluster, so that nodes can authenticate each other')
   if (auth.secondaryClusterSecretFile !== '' && auth.clusterSecretFile === '')
-    throw invalid('auth.secondary_cluster_secret_file requires auth.cluster_secret_file, the secret that this node presents')
+    throw invalidConfig('auth.secondary_cluster_secret_file requires auth.cluster_secret_file, the secret that this node presents')
   if (auth.adminPasswordFile !== '' && auth.admins.length === 0)
-    throw invalid('auth.admin_password_file requires at least one user in auth.admins')
+    throw invalidConfig('auth.admin_password_file requires at least one user in auth.admins')
 }
 
 /** Rejects contradictory quorum, role and timeout settings. */
-function checkCluster({
-  nodeId,
-  voters,
-  join,
-  roles,
-  sessionTimeoutMs,
-  heartbeatIntervalMs,
-  electionTimeoutMs,
-  electionHeartbeatIntervalMs,
-  groups,
-}: NodeConfig): void {
-  const invalid = (problem: string): TidemarkError => new TidemarkError('INVALID_CONFIG', problem)
+function checkCluster(config: NodeConfig): void {
+  const { nodeId, voters, join, roles, groups } = config
   if (voters.length > 0 && join.length > 0)
-    throw invalid('voters and join cannot both be set: voters bootstraps a new cluster, join enters an existing one')
+    throw invalidConfig('voters and join cannot both be set: voters bootstraps a new cluster, join enters an existing one')
   const isVoter = voters.some((voter) => voter.nodeId === nodeId)
   const isController = roles.includes('controller')
   if (isController && voters.length > 0 && !isVoter)
-    throw invalid(`node ${nodeId} has the controller role but is not listed in voters; use \`join\` to add it to an existing cluster`)
-  if (!isController && isVoter) throw invalid(`node ${nodeId} is listed in voters but does not have the controller role`)
+    throw invalidConfig(`node ${nodeId} has the controller role but is not listed in voters; use \`join\` to add it to an existing cluster`)
+  if (!isController && isVoter) throw invalidConfig(`node ${nodeId} is listed in voters but does not have the controller role`)
   if (!isController && voters.length === 0 && join.length === 0)
-    throw invalid('a node without the controller role requires `join` or the `voters` of its cluster')
-  if (isController && nodeId < 1) throw invalid('node_id must be at least 1 for a controller')
-  if (heartbeatIntervalMs * 2 > sessionTimeoutMs) throw invalid('heartbeat_interval must be at most half of session_timeout')
-  if (electionHeartbeatIntervalMs * 2 > electionTimeoutMs)
-    throw invalid('election_heartbeat_interval must be at most half of election_timeout')
+    throw invalidConfig('a node without the controller role requires `join` or the `voters` of its cluster')
+  if (isController && nodeId < 1) throw invalidConfig('node_id must be at least 1 for a controller')
+  if (config.heartbeatIntervalMs * 2 > config.sessionTimeoutMs)
+    throw invalidConfig('heartbeat_interval must be at most half of session_timeout')
+  if (config.electionHeartbeatIntervalMs * 2 > config.electionTimeoutMs)
+    throw invalidConfig('election_heartbeat_interval must be at most half of election_timeout')
   if (groups.sessionTimeoutMs < groups.sessionTimeoutMinMs || groups.sessionTimeoutMs > groups.sessionTimeoutMaxMs)
-    throw invalid('groups.session_timeout must be between groups.session_timeout_min and groups.session_timeout_max')
+    throw invalidConfig('groups.session_timeout must be between groups.session_timeout_min and groups.session_timeout_max')
   if (groups.rebalanceTimeoutMs > groups.rebalanceTimeoutMaxMs)
-    throw invalid('groups.rebalance_timeout must not exceed groups.rebalance_timeout_max')
+    throw invalidConfig('groups.rebalance_timeout must not exceed groups.rebalance_timeout_max')
 }
 
-export type ConfigOverrides = Partial<Omit<NodeConfig, 'limits' | 'groups' | 'queues' | 'transactions' | 'archive'>> & {
-  readonly archive?: Partial<NodeConfig['archive']>
-  readonly limits?: Partial<Limits>
-  readonly groups?: Partial<GroupSettings>
-  readonly queues?: Partial<QueueSettings>
-  readonly transactions?: Partial<NodeConfig['transactions']>
-}
+type MergedSection = Exclude<Section, 'auth'>
+
+export type ConfigOverrides = Partial<Omit<NodeConfig, MergedSection>> & { readonly [Name in MergedSection]?: Partial<NodeConfig[Name]> }
 
 /** The default configuration with overrides, for embedded nodes. */
 export function defaultNodeConfig(overrides: ConfigOverrides = {}): NodeConfig {
@@ -246,11 +221,10 @@ function configOf(values: Record<string, unknown>, derived: Pick<NodeConfig, 'st
 function oidcOf(get: <T>(key: string) => T): OidcSettings | undefined {
   const [issuer, audience] = [get<string>('auth.oidc_issuer'), get<string>('auth.oidc_audience')]
   if (issuer === '') return undefined
-  const invalid = (problem: string): TidemarkError => new TidemarkError('INVALID_CONFIG', problem)
   if (!URL.canParse(issuer) || !isSafeUrl(new URL(issuer)))
-    throw invalid(`auth.oidc_issuer is ${JSON.stringify(issuer)}, expected an https URL`)
+    throw invalidConfig(`auth.oidc_issuer is ${JSON.stringify(issuer)}, expected an https URL`)
   if (audience === '')
-    throw invalid('auth.oidc_issuer requires auth.oidc_audience; otherwise tokens issued for other applications would be accepted')
+    throw invalidConfig('auth.oidc_issuer requires auth.oidc_audience; otherwise tokens issued for other applications would be accepted')
   return Object.freeze({ issuer, audience, userClaim: get<string>('auth.oidc_user_claim') })
 }
 
@@ -275,9 +249,9 @@ const PREFIX_LENGTH_MAX = 100
 /** Flattens nested settings to dotted keys: `{ limits: { fetch_bytes: '1MiB' } }` → `{ 'limits.fetch_bytes': '1MiB' }`. */
 function flatten(file: unknown, source: string, prefix = ''): Record<string, string> {
   if (file === null || file === undefined) return {}
-  if (prefix.length > PREFIX_LENGTH_MAX) throw new TidemarkError('INVALID_CONFIG', `${source}: ${prefix.slice(0, 30)}… is not a setting`)
+  if (prefix.length > PREFIX_LENGTH_MAX) throw invalidConfig(`${source}: ${prefix.slice(0, 30)}… is not a setting`)
   if (typeof file !== 'object' || Array.isArray(file))
-    throw new TidemarkError('INVALID_CONFIG', `${source}: expected a mapping of settings, such as \`listen: 127.0.0.1:9092\``)
+    throw invalidConfig(`${source}: expected a mapping of settings, such as \`listen: 127.0.0.1:9092\``)
   const flat: Record<string, string> = {}
   for (const [name, value] of Object.entries(file)) {
     const key = `${prefix}${name}`
@@ -292,10 +266,7 @@ function checkKeys(values: Readonly<Record<string, string>>, source: string): Re
   for (const key of Object.keys(values)) {
     if (Object.hasOwn(NODE_SETTINGS, key)) continue
     const nearest = nearestName(key, Object.keys(NODE_SETTINGS))
-    throw new TidemarkError(
-      'INVALID_CONFIG',
-      `unknown setting ${JSON.stringify(key)} (${source})${nearest === undefined ? '' : `; did you mean ${nearest}?`}`,
-    )
+    throw invalidConfig(`unknown setting ${JSON.stringify(key)} (${source})${nearest === undefined ? '' : `; did you mean ${nearest}?`}`)
   }
   return values
 }

@@ -2,7 +2,7 @@
 import { CORES_MAX, machineNodeIds, nodeCountFor } from '../../controller/metadata/machines.ts'
 import { ADDITIONAL_NODES_DIRECTORY } from '../../log/file-names.ts'
 import { formatAddress } from '../../protocol/naming/addresses.ts'
-import { TidemarkError } from '../../protocol/errors.ts'
+import { invalidConfig } from '../../protocol/settings/setting-types.ts'
 import { type ConfigSource, type ConfigSources, environmentName, type LoadedConfig, loadNodeConfig } from './config.ts'
 import type { NodeConfig } from './node-config.ts'
 import { NODE_SETTINGS } from './node-settings.ts'
@@ -75,7 +75,7 @@ function advertisedBy({ advertise, listen, voters, nodeId }: NodeConfig): readon
   if (advertise.length > 0) return advertise
   const first = listen.slice(0, 1).find(({ host }) => !isWildcard(host)) ?? voters.find((voter) => voter.nodeId === nodeId)
   if (first === undefined)
-    throw invalid(
+    throw invalidConfig(
       '--cores needs advertise when listening on all interfaces: set it to an address that the clients and this machine can reach',
     )
   return listen.map((address) => (isWildcard(address.host) ? first : address))
@@ -95,21 +95,18 @@ function limitsOf({ entries, config }: LoadedConfig, nodeCount: number): Record<
 
 function checkIds(nodeIds: readonly number[], { voters }: NodeConfig): void {
   for (const nodeId of nodeIds.slice(1)) {
-    if (nodeId >= 2 ** 31) throw invalid(`--cores needs node id ${nodeId}, which is above the maximum; use a lower node_id`)
+    if (nodeId >= 2 ** 31) throw invalidConfig(`--cores needs node id ${nodeId}, which is above the maximum; use a lower node_id`)
     if (voters.some((voter) => voter.nodeId === nodeId))
-      throw invalid(`--cores needs node id ${nodeId}, which is the id of one of the voters`)
+      throw invalidConfig(`--cores needs node id ${nodeId}, which is the id of one of the voters`)
   }
 }
 
 function checkPorts(key: string, addresses: readonly ListenAddress[], nodeCount: number): void {
   for (const { host, port } of addresses) {
     const needs = `--cores needs ${nodeCount} consecutive ports from each address in ${key}`
-    if (port === 0 || port + nodeCount > 65_536) throw invalid(`${needs}, so the port must be from 1 to ${65_536 - nodeCount}, not ${port}`)
+    if (port === 0 || port + nodeCount > 65_536)
+      throw invalidConfig(`${needs}, so the port must be from 1 to ${65_536 - nodeCount}, not ${port}`)
     const overlap = addresses.find((other) => other.port > port && other.port < port + nodeCount && isSamePort(other, { ...other, host }))
-    if (overlap !== undefined) throw invalid(`${needs}, but the ranges from ${port} and ${overlap.port} overlap`)
+    if (overlap !== undefined) throw invalidConfig(`${needs}, but the ranges from ${port} and ${overlap.port} overlap`)
   }
-}
-
-function invalid(problem: string): TidemarkError {
-  return new TidemarkError('INVALID_CONFIG', problem)
 }

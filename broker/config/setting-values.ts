@@ -1,8 +1,7 @@
 /** The types of node settings and their parsers. Sizes are parsed to bytes, durations to milliseconds. */
 import { isIP } from 'node:net'
 import { CORES_MAX } from '../../controller/metadata/machines.ts'
-import { TidemarkError } from '../../protocol/errors.ts'
-import { parseSetting, type SettingType } from '../../protocol/settings/setting-types.ts'
+import { invalidValue, parseSetting, type SettingType } from '../../protocol/settings/setting-types.ts'
 
 export type Role = 'broker' | 'controller'
 
@@ -56,15 +55,7 @@ export function parseValue(key: string, type: NodeSettingType, text: string): un
       return listOf(text).map((part) => parseDestination(key, part))
     case 'networks':
       return listOf(text).map((part) => parseNetwork(key, part))
-    case 'boolean':
-    case 'choice':
-    case 'group ids':
-    case 'topic name':
-    case 'string map':
-    case 'integer':
-    case 'ratio':
-    case 'duration':
-    case 'size':
+    default:
       return parseSetting(key, { type }, text)
   }
 }
@@ -153,10 +144,6 @@ function listOf(text: string, separator = ','): string[] {
     .split(separator)
     .map((part) => part.trim())
     .filter((part) => part !== '')
-}
-
-function invalidValue(key: string, text: string, expected: string): TidemarkError {
-  return new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, expected ${expected}`)
 }
 
 /** True for `0.0.0.0` and `::`, which a node can listen on but cannot advertise. */

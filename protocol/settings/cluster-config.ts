@@ -2,8 +2,8 @@
  * Cluster settings are stored in the metadata and can be changed at run time, like Kafka's dynamic broker configs. There are two kinds: the
  * settings in `CLUSTER_SETTINGS`, and cluster-wide defaults for topic settings, which are stored under the topic setting's name.
  */
-import { TidemarkError } from '../errors.ts'
 import { checkKept, type KeptSetting, keptSetting } from './kept-settings.ts'
+import { invalidConfig } from './setting-types.ts'
 import { checkTopicConfig, parseTopicSetting, topicFeatureOf, TOPIC_SETTINGS, type ValueRules } from './topic-config.ts'
 import { nearestName } from '../naming/nearest-name.ts'
 
@@ -138,8 +138,8 @@ export function clusterNumber(configs: Readonly<Record<string, string>>, key: st
 /** Throws `INVALID_CONFIG` unless `key` is a cluster setting. */
 export function checkClusterKey(key: string): void {
   if (clusterSetting(key) !== undefined || isTopicDefault(key) || KEPT_BROKER_SETTINGS.has(key)) return
-  if (topicFeatureOf(key)) throw new TidemarkError('INVALID_CONFIG', `${key} has no cluster-wide default; set it on each topic`)
-  throw new TidemarkError('INVALID_CONFIG', `${JSON.stringify(key.slice(0, 80))} cannot be changed at run time; ${alternativeTo(key)}`)
+  if (topicFeatureOf(key)) throw invalidConfig(`${key} has no cluster-wide default; set it on each topic`)
+  throw invalidConfig(`${JSON.stringify(key.slice(0, 80))} cannot be changed at run time; ${alternativeTo(key)}`)
 }
 
 function alternativeTo(key: string): string {

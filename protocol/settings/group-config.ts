@@ -2,8 +2,7 @@
  * The table of group settings. Settings with Kafka names apply to share consumers and to Kafka consumers with `group.protocol=consumer`,
  * because those clients cannot configure the values themselves. tidemark's own consumers and workers send their values with each request.
  */
-import { TidemarkError } from '../errors.ts'
-import { parseSetting, type SettingType } from './setting-types.ts'
+import { invalidConfig, parseSetting, type SettingType } from './setting-types.ts'
 import { nearestName } from '../naming/nearest-name.ts'
 
 /** All settings of a group, parsed. */
@@ -76,7 +75,7 @@ export function parseGroupConfig(texts: Readonly<Record<string, string>>): Group
     if (Object.hasOwn(GROUP_SETTINGS, key)) continue
     const nearest = nearestName(key, Object.keys(GROUP_SETTINGS))
     const hint = nearest === undefined ? `valid settings are ${Object.keys(GROUP_SETTINGS).join(', ')}` : `did you mean ${nearest}?`
-    throw new TidemarkError('INVALID_CONFIG', `unknown group setting ${JSON.stringify(key.slice(0, 80))}; ${hint}`)
+    throw invalidConfig(`unknown group setting ${JSON.stringify(key.slice(0, 80))}; ${hint}`)
   }
   const fields = Object.entries(GROUP_SETTINGS).map(([key, setting]) => [
     setting.field,
@@ -85,6 +84,6 @@ export function parseGroupConfig(texts: Readonly<Record<string, string>>): Group
   const config = Object.fromEntries(fields) as unknown as GroupConfig
   const sessionMs = config.consumerSessionTimeoutMs
   if (sessionMs > 0 && sessionMs < SESSION_TIMEOUT_MIN_MS)
-    throw new TidemarkError('INVALID_CONFIG', `consumer.session.timeout.ms is ${sessionMs}ms, it must be at least 1s, or 0 for the default`)
+    throw invalidConfig(`consumer.session.timeout.ms is ${sessionMs}ms, it must be at least 1s, or 0 for the default`)
   return config
 }

@@ -2,8 +2,8 @@
  * Kafka topic settings that tidemark has no equivalent for, but still stores and returns from DescribeConfigs. Rejecting them would stall
  * MirrorMaker 2, and dropping them would make tools such as Terraform set them again on every run.
  */
-import { TidemarkError } from '../errors.ts'
 import { LONG_MAX, parseJavaLong, splitList } from './java-values.ts'
+import { invalidConfig, invalidValue } from './setting-types.ts'
 
 export interface KeptSetting {
   readonly kind: 'boolean' | 'integer' | 'long' | 'string' | 'list'
@@ -86,16 +86,11 @@ export function keptSetting(key: string): KeptSetting | undefined {
 /** Validates a new value. Stored values are not validated again, because earlier versions had other rules. Throws `INVALID_CONFIG`. */
 export function checkKept(key: string, { kind, values }: KeptSetting, given: string): void {
   const text = given.trim()
-  const invalid = (expected: string): TidemarkError =>
-    new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(given)}, expected ${expected}`)
-  if (values !== undefined && !values.includes(text)) throw invalid(`one of ${values.join(', ')}`)
-  if (kind === 'boolean' && !/^(true|false)$/i.test(text)) throw invalid('true or false')
-  if ((kind === 'integer' || kind === 'long') && parseJavaLong(text) === undefined) throw invalid('a whole number')
+  if (values !== undefined && !values.includes(text)) throw invalidValue(key, given, `one of ${values.join(', ')}`)
+  if (kind === 'boolean' && !/^(true|false)$/i.test(text)) throw invalidValue(key, given, 'true or false')
+  if ((kind === 'integer' || kind === 'long') && parseJavaLong(text) === undefined) throw invalidValue(key, given, 'a whole number')
   if (kind !== 'list' || text === '*') return
   const wrong = splitList(text).find((item) => !/^(\d+:\d+)?$/.test(item))
   if (wrong !== undefined)
-    throw new TidemarkError(
-      'INVALID_CONFIG',
-      `${key} contains ${JSON.stringify(wrong.slice(0, 80))}, expected partition:node pairs such as 0:1,1:2, or only *`,
-    )
+    throw invalidConfig(`${key} contains ${JSON.stringify(wrong.slice(0, 80))}, expected partition:node pairs such as 0:1,1:2, or only *`)
 }

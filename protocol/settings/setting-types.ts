@@ -31,32 +31,28 @@ const STRING_MAP_BYTES: Range = { min: 0, max: 32_767 }
 export function parseSetting(key: string, { type }: { readonly type: SettingType }, text: string): string | number | boolean {
   switch (type.kind) {
     case 'boolean':
-      if (text !== 'true' && text !== 'false')
-        throw new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, expected true or false`)
+      if (text !== 'true' && text !== 'false') throw invalidValue(key, text, 'true or false')
       return text === 'true'
     case 'choice':
-      if (!type.values.includes(text))
-        throw new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, expected one of ${type.values.join(', ')}`)
+      if (!type.values.includes(text)) throw invalidValue(key, text, `one of ${type.values.join(', ')}`)
       return text
     case 'group ids':
       return parseGroupIds(key, text)
     case 'topic name': {
       const problem = text === '' ? undefined : topicNameProblem(text)
-      if (problem !== undefined) throw new TidemarkError('INVALID_CONFIG', `the topic name in ${key} ${problem}`)
+      if (problem !== undefined) throw invalidConfig(`the topic name in ${key} ${problem}`)
       return text
     }
     case 'string map':
       inRange(`the size of ${key}`, new TextEncoder().encode(text).length, STRING_MAP_BYTES, formatSize)
-      if (!isStringMap(text))
-        throw new TidemarkError('INVALID_CONFIG', `${key} must be a JSON object of strings, such as {"team":"billing"}`)
+      if (!isStringMap(text)) throw invalidConfig(`${key} must be a JSON object of strings, such as {"team":"billing"}`)
       return text
     case 'integer':
       if (type.unlimited && isUnlimited(text)) return Number.POSITIVE_INFINITY
-      if (!/^\d+$/.test(text)) throw new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, expected a whole number`)
+      if (!/^\d+$/.test(text)) throw invalidValue(key, text, 'a whole number')
       return inRange(key, Number(text), type, String)
     case 'ratio':
-      if (!/^\d+(\.\d+)?$/.test(text))
-        throw new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, expected a number such as 0.5`)
+      if (!/^\d+(\.\d+)?$/.test(text)) throw invalidValue(key, text, 'a number such as 0.5')
       return inRange(key, Number(text), type, String)
     case 'duration':
       if (type.unlimited && isUnlimited(text)) return Number.POSITIVE_INFINITY
@@ -72,7 +68,7 @@ function parseGroupIds(key: string, text: string): string {
   const ids = new Set(text === '' ? [] : text.split(',').map((id) => id.trim()))
   for (const id of ids) {
     const problem = groupIdProblem(id)
-    if (problem !== undefined) throw new TidemarkError('INVALID_CONFIG', `a group id in ${key} ${problem}`)
+    if (problem !== undefined) throw invalidConfig(`a group id in ${key} ${problem}`)
   }
   return [...ids].join()
 }
@@ -93,5 +89,13 @@ export function isUnlimited(text: string): boolean {
 export function inRange(key: string, value: number, { min, max }: Range, format: (value: number) => string): number {
   if (value >= min && value <= max) return value
   const allowed = max === Number.POSITIVE_INFINITY ? `${format(min)} or more` : `${format(min)} to ${format(max)}`
-  throw new TidemarkError('INVALID_CONFIG', `${key} is ${format(value)}, expected ${allowed}`)
+  throw invalidConfig(`${key} is ${format(value)}, expected ${allowed}`)
+}
+
+export function invalidConfig(problem: string): TidemarkError {
+  return new TidemarkError('INVALID_CONFIG', problem)
+}
+
+export function invalidValue(key: string, text: string, expected: string): TidemarkError {
+  return invalidConfig(`${key} is ${JSON.stringify(text)}, expected ${expected}`)
 }
