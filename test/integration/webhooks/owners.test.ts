@@ -39,7 +39,10 @@ it('a webhook survives the revocation of a token, and stops when its owner is de
   await trouble().toContain('its owner User:ann was deleted')
   await send('created again')
   expect(receiver.bodies).toEqual(['without a token'])
-  await cluster.createUser('ann', READ)
+  // A new user with the same name and permissions inherits nothing.
+  const { token } = await cluster.createUser('ann', READ)
+  expect(await admin.push.describe('hook')).toMatchObject({ owner: 'Deleted:User:ann', trouble: expect.stringContaining('was deleted') })
+  await (await cluster.connect({ auth: { token } })).admin.push.update('hook', { takeOwnership: true })
   await receiver.count(2)
 
   await admin.rules.add(READ.map((grant) => ({ ...grant, user: '*' })))
