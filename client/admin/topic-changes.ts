@@ -8,7 +8,6 @@ import { toErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { ConfigScope, type CreateTopic, type CreateTopicResult, type TopicDescription } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
-import { storedSpelling } from '../../protocol/settings/setting-spellings.ts'
 import type { Durability, PartitionerName } from '../../protocol/settings/topic-config.ts'
 import { checkRetentionUnit, type Duration, type Size, UINT32_MAX } from '../../protocol/text/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
@@ -196,7 +195,7 @@ function matchesRequest(existing: TopicDescription, request: CreateTopic | undef
   return (
     (partitions === 0 || existing.partitions.length === partitions) &&
     (replicas === 0 || existing.replicas === replicas) &&
-    Object.entries(configs).every(([key, value]) => existing.configs[key] === storedSpelling(key, value))
+    Object.entries(configs).every(([key, value]) => existing.configs[key] === value)
   )
 }
 

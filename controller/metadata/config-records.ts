@@ -1,7 +1,6 @@
 /** Creates the metadata records of topic settings. Pure. */
 import type { MetadataRecord, TopicConfigRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { keptSetting } from '../../protocol/settings/kept-settings.ts'
-import { storedSpelling } from '../../protocol/settings/setting-spellings.ts'
 import { parseTopicSetting, topicFeatureOf, topicSetting } from '../../protocol/settings/topic-config.ts'
 import { checkAllNodesSupport, type Feature, levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
@@ -15,8 +14,7 @@ const PRODUCE_LIMITS = ['max.decompressed.message.bytes', 'message.timestamp.bef
 
 /** Creates the record that sets a topic setting to a validated value, or resets the setting if `text` is undefined. */
 export function configRecord(topicId: string, key: string, text: string | undefined): MetadataRecord {
-  const value = text === undefined ? undefined : storedSpelling(key, text)
-  return topicRecord({ topicId, key, value })
+  return topicRecord({ topicId, key, value: text })
 }
 
 export function implicitMinIsrRecord(topicId: string): MetadataRecord {

@@ -5,7 +5,6 @@ import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { parseGroupConfig } from '../../protocol/settings/group-config.ts'
 import { keptSetting } from '../../protocol/settings/kept-settings.ts'
 import { validateGroupId } from '../../protocol/naming/names.ts'
-import { storedSpelling } from '../../protocol/settings/setting-spellings.ts'
 import { checkTopicConfig, keepsUnfinishedJobs, topicSetting } from '../../protocol/settings/topic-config.ts'
 import type { AlterConfig, AlterConfigResult, RequestOf, ResponseOf } from '../requests/requests.ts'
 import { applyBatch } from './apply.ts'
@@ -152,7 +151,7 @@ function alterGroupConfig(image: MetadataImage, entry: AlterConfig): MetadataRec
   })
   return [
     ...entry.reset.filter((key) => Object.hasOwn(before ?? {}, key)).map((key) => record(key, undefined)),
-    ...Object.entries(entry.set).map(([key, value]) => record(key, storedSpelling(key, value))),
+    ...Object.entries(entry.set).map(([key, value]) => record(key, value)),
   ]
 }
 

@@ -8,7 +8,6 @@ import {
 } from '../../protocol/settings/cluster-config.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { storedSpelling } from '../../protocol/settings/setting-spellings.ts'
 import { isCompacted, isRetentionLimited, parseTopicConfig } from '../../protocol/settings/topic-config.ts'
 import type { AlterConfig } from '../requests/requests.ts'
 import type { MetadataImage } from './image.ts'
@@ -73,7 +72,7 @@ export function alterNodeConfig(
   const before = storedConfigs(image, nodeId)
   return [
     ...reset.filter((key) => Object.hasOwn(before, key)).map((key) => record(nodeId, key, undefined)),
-    ...Object.entries(set).map(([key, value]) => record(nodeId, key, storedSpelling(key, value))),
+    ...Object.entries(set).map(([key, value]) => record(nodeId, key, value)),
   ]
 }
 

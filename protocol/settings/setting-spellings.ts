@@ -1,13 +1,13 @@
 /**
  * The rules for the spelling of topic, group and cluster settings. A node parses the stored text whenever it loads the metadata, so a
- * stored text must stay readable: by this version, even if it refuses the text as a new value, and by earlier versions.
+ * stored text must stay readable, even if this version refuses it as a new value.
  */
 import { clusterSetting } from './cluster-config.ts'
 import { TidemarkError } from '../errors.ts'
 import { GROUP_SETTINGS } from './group-config.ts'
 import type { SettingType } from './setting-types.ts'
 import { safePeriod, TOPIC_SETTINGS } from './topic-config.ts'
-import { durationAmbiguity, formatDuration, formatSize, parseSize, parseStoredDuration, usesNewSyntax } from '../text/units.ts'
+import { durationAmbiguity } from '../text/units.ts'
 
 type Texts = Readonly<Record<string, string>>
 
@@ -34,11 +34,4 @@ export function ambiguityRefusal(texts: Texts, stored: Texts = {}): TidemarkErro
     if (ambiguity !== undefined) return new TidemarkError('INVALID_CONFIG', ambiguity, { outcome: 'failed' })
   }
   return undefined
-}
-
-/** Respells a valid value that earlier versions cannot parse, such as `1y` as `365d`. Any other value is returned unchanged. */
-export function storedSpelling(key: string, text: string): string {
-  const kind = usesNewSyntax(text) ? kindOf(key) : undefined
-  if (kind === 'duration') return formatDuration(parseStoredDuration(text, key))
-  return kind === 'size' ? formatSize(parseSize(text, key)) : text
 }

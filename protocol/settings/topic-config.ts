@@ -1,7 +1,7 @@
 /**
  * The table of topic settings. It drives validation, `topic create`, `config describe` and docs/reference/settings.md.
  *
- * Values are sent and stored as the strings that the user entered, except as `storedSpelling` changes them. `TopicConfig` holds the parsed
+ * Values are sent and stored as the strings that the user entered. `TopicConfig` holds the parsed
  * and validated values.
  */
 import { TidemarkError } from '../errors.ts'

@@ -73,12 +73,6 @@ export function durationAmbiguity(value: Duration, settingName: string): string 
   return `${settingName} is ${JSON.stringify(value)}, which is ambiguous: write ${count}m for minutes or ${days}d for months`
 }
 
-/** Whether a duration or size has an exponent, the unit `y`, or a unit such as `Gi`. Versions up to 0.2.0 cannot parse those. */
-export function usesNewSyntax(text: string): boolean {
-  const [, digits = '', unit = ''] = QUANTITY.exec(text.trim()) ?? []
-  return /e/i.test(digits) || /^(y|[kmgt]i)$/i.test(unit)
-}
-
 /** Parses a size to bytes. For an invalid value, throws `INVALID_CONFIG` with `settingName` in the message. */
 export function parseSize(value: Size, settingName: string): number {
   return parseQuantity(value, settingName, SIZE_UNITS, 'a size such as 1048576, 512KiB, 1GiB')

@@ -81,7 +81,7 @@ acls:
   const { root, topics, acls } = await readConfiguration(file.value)
   expect([file.problems, root.problems, topics[0]?.partitions]).toEqual([[], [], 6])
   const texts = Array.from(topics[0]?.settings.values() ?? [], ({ text }) => text)
-  expect(texts).toEqual(['365d', '10GiB', '604800000', '1000000', 'compact,delete'])
+  expect(texts).toEqual(['1y', '10Gi', '604800000', '1000000', 'compact,delete'])
   expect(acls.map(({ operation }) => operation)).toEqual(['read', 'describe-configs', 'alter-configs'])
 })
 

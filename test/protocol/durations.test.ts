@@ -3,13 +3,9 @@ import { expect, it } from 'vitest'
 import { loadNodeConfig } from '../../broker/config/config.ts'
 import { workSettings } from '../../client/queue/settings.ts'
 import { durationOf } from '../../cli/terminal/arguments.ts'
-import { alterConfigs } from '../../controller/metadata/configs.ts'
-import { versionWithLevel } from '../../controller/metadata/feature-levels.ts'
-import { createTopics } from '../../controller/metadata/topics.ts'
 import { parseTopicConfig } from '../../protocol/settings/topic-config.ts'
 import { parseTime } from '../../protocol/text/times.ts'
 import { parseDuration, parseSize } from '../../protocol/text/units.ts'
-import { clusterOf, commit, createContext, enter } from '../controller/fixtures.ts'
 
 const ALTERNATIVES = /ambiguous: write 6m for minutes or 180d for months/
 
@@ -48,31 +44,4 @@ it('a stored 6M deletes nothing, and means minutes in other settings', () => {
   )
   expect(Math.min(retentionMs, localRetentionMs, jobRetentionMs, deleteRetentionMs, minCompactionLagMs)).toBe(parseDuration('1000y', 'x'))
   expect(segmentMs).toBe(360_000)
-})
-
-it('the controller stores only spellings that earlier versions parse', () => {
-  const empty = enter(clusterOf(0), 1, { version: versionWithLevel('0.1.0') })
-  const configs = { 'retention.ms': '1y', 'retention.bytes': '10Gi', 'local.retention.ms': '6.048e+08', 'segment.ms': '24H' }
-  const created = createTopics(empty, { topics: [{ name: 't', configs }], validateOnly: false }, createContext())
-  const image = commit(empty, created)
-  const resources = [
-    { resource: { scope: 'topic', name: 't' }, set: { 'segment.bytes': '1Mi' }, reset: [] },
-    { resource: { scope: 'group', name: 'g' }, set: { 'share.record.lock.duration.ms': '6e4' }, reset: [] },
-    { resource: { scope: 'cluster', name: '' }, set: { 'retention.ms': '2y', 'leader.replication.throttled.rate': '5Mi' }, reset: [] },
-  ] as const
-  const altered = alterConfigs(image, { resources, validateOnly: false })
-  const { topics, groupConfigs, clusterConfigs } = commit(image, altered)
-  expect([topics.get('t')?.configs, groupConfigs.get('g'), clusterConfigs]).toEqual([
-    {
-      partitioner: 'murmur2',
-      'retention.ms': '365d',
-      'retention.bytes': '10GiB',
-      'local.retention.ms': '7d',
-      'segment.ms': '24H',
-      'segment.bytes': '1MiB',
-    },
-    { 'share.record.lock.duration.ms': '1m' },
-    { 'retention.ms': '730d', 'leader.replication.throttled.rate': '5MiB' },
-  ])
-  expect(JSON.stringify([created.records, altered.records])).not.toMatch(/"\d+(y|[MG]i|\.?\d*e\+?\d+)"/)
 })

@@ -2,7 +2,6 @@
 import { KEPT_SETTINGS, keptSetting } from '../../../protocol/settings/kept-settings.ts'
 import { topicCollisionKey } from '../../../protocol/naming/names.ts'
 import { nearestName } from '../../../protocol/naming/nearest-name.ts'
-import { storedSpelling } from '../../../protocol/settings/setting-spellings.ts'
 import { checkTopicConfig, TOPIC_SETTINGS } from '../../../protocol/settings/topic-config.ts'
 import { JsonNumber } from '../../lossless-json.ts'
 import { type Field, isMapping } from './field.ts'
@@ -75,7 +74,7 @@ function settingsOf(entries: readonly (readonly [string, Field])[]): DesiredTopi
     if (text === undefined) return
     if (settings.has(key)) return field.fail(`${key} is set twice`)
     if (text !== null && field.name(text, () => checkTopicConfig({ [key]: text })) === undefined) return
-    settings.set(key, { field, text: text === null ? null : storedSpelling(key, text) })
+    settings.set(key, { field, text })
   }
   const addAge = (field: Field): void => add('retention.ms', field, () => ageOf(field))
   for (const [key, field] of entries) {
