@@ -5,7 +5,6 @@
  * and during replay. This state therefore survives a failover, unlike the session times in `sessions.ts`.
  */
 import type * as stored from '../../protocol/gen/tidemark/v1/group_records.ts'
-import type { Sent } from '../records/method.ts'
 import type { AssignorName } from './assignor.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from './partition-keys.ts'
 
@@ -108,13 +107,13 @@ export interface PendingOffsets {
 }
 
 /** The stored form of a classic protocol member. */
-export type ClassicMember = Sent<stored.ClassicMember>
+export type ClassicMember = Readonly<stored.ClassicMember>
 
 /** A stable generation of a classic group: its members and their assignments. */
-export type ClassicGeneration = Sent<stored.ClassicGeneration>
+export type ClassicGeneration = Readonly<stored.ClassicGeneration>
 
 /** A topic name or pattern whose last subscriber has left the group. See `former-subscriptions.ts`. */
-export type FormerSubscription = Sent<stored.FormerSubscription>
+export type FormerSubscription = Readonly<stored.FormerSubscription>
 
 export interface GroupValue {
   readonly epoch: number

@@ -1,6 +1,5 @@
 /** The participants of a transaction, and their grouped form in requests and records. Pure. */
 import type { ParticipantSet } from '../../protocol/gen/tidemark/v1/transactions.ts'
-import type { Sent } from '../records/method.ts'
 
 /** A partition that has received records. */
 export interface PartitionParticipant {
@@ -83,7 +82,7 @@ export function toParticipantSets(participants: Iterable<Participant>): Particip
   return [...sets.values()]
 }
 
-export function fromParticipantSets(sets: Sent<ParticipantSet[]>): Participant[] {
+export function fromParticipantSets(sets: readonly ParticipantSet[]): Participant[] {
   return sets.flatMap(({ group, topic, topicId, partitions }): Participant[] => {
     if (topic === '') return [{ kind: 'group', group }]
     return partitions.map((partition) =>

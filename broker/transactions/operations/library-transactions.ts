@@ -16,7 +16,6 @@ import { CLUSTER_NAME } from '../../access/access.ts'
 import type { NodeConfig } from '../../config/node-config.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
-import type { Sent } from '../../records/method.ts'
 import type { Caller, Router } from '../../records/router.ts'
 import { checkParticipantCount } from '../decisions.ts'
 import { fromParticipantSets, type Participant } from '../participants.ts'
@@ -70,7 +69,7 @@ export async function heartbeatTransaction(
 export async function endTransaction(
   caller: Caller,
   broker: LibraryTransactionsDeps,
-  request: Sent<EndTransactionRequest>,
+  request: EndTransactionRequest,
 ): Promise<EndTransactionResponse> {
   const { transactions, router } = broker
   broker.checkServing()
