@@ -25,3 +25,12 @@ it('shows the effect of a change of settings, a purge and a deletion before it a
   const deleted = await onTerminal(['topic', 'delete', 'orders'], 'y')
   expect(deleted.stderr).toMatch(/Deletes 2 records[^]*queue workers[^]*orders deleted/)
 })
+
+it('shows what a user and an exchange take with them before it asks', async () => {
+  const { admin } = await node().connect()
+  await admin.users.createToken('ann', 'nightly')
+  expect((await onTerminal(['user', 'delete', 'ann'], 'y')).stderr).toMatch(/1 token and 0 ACLs[^]*ann deleted/)
+  await admin.amqp.declare({ kind: 'exchange', name: 'events' })
+  await admin.amqp.declare({ kind: 'binding', source: 'amq.topic', destination: 'events', destinationType: 'exchange' })
+  expect((await onTerminal(['amqp', 'exchange', 'delete', 'events'], 'y')).stderr).toMatch(/binding from amq.topic[^]*events.* deleted/)
+})

@@ -25,6 +25,16 @@ describe('three secured nodes', () => {
     await cluster.connect({ auth: { user: 'shop', password: 'the first' } })
   })
 
+  it('refuses a password for the admin whose password comes from a file', async (context) => {
+    const page = await open(context, deployment(), '#/access')
+    const dialog = page.getByRole('dialog')
+    await page.getByRole('button', { name: 'New user' }).click()
+    await dialog.getByLabel('Name').fill('admin')
+    await dialog.getByLabel('Password').fill('another')
+    await dialog.getByRole('button', { name: 'Create' }).click()
+    await dialog.getByRole('alert').getByText('auth.admin_password_file').waitFor()
+  })
+
   it('marks an unknown user, and counts the current ACLs before deleting a user', async (context) => {
     const cluster = deployment()
     const { rules, users } = cluster.admin.admin
