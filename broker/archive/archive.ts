@@ -2,14 +2,15 @@
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ReportArchiveResponse } from '../../protocol/gen/tidemark/v1/archive_reports.ts'
+import type { ArchiveCommit } from '../../protocol/gen/tidemark/v1/controller.ts'
 import { toErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import type { Log, Timer } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
+import { Batcher } from '../limits/batcher.ts'
 import { quietLog } from '../limits/quiet-log.ts'
 import { leadershipError } from '../partitions/partition-errors.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { ClusterBackup } from './cluster-backup.ts'
-import { CommitBatcher } from './commit-batcher.ts'
 import { DivergedEntries } from './diverged.ts'
 import { DownloadCache } from './download-cache.ts'
 import type { PointName } from './layout.ts'
@@ -24,6 +25,8 @@ import { openStore } from './store/open-store.ts'
 import { Stores } from './stores.ts'
 
 const TICK_MS = 1000
+
+const COMMITS_PER_REQUEST_MAX = 1000
 
 /** The number of objects in memory for uploads, 16 MiB each. */
 const UPLOADS_MAX = 4
@@ -53,10 +56,14 @@ export class Archive implements ArchiveServices {
   readonly sharedStore: SharedStore = new SharedStore(this)
   readonly diverged: DivergedEntries = new DivergedEntries(this)
   readonly cache: DownloadCache
-  readonly commits: CommitBatcher
   readonly points: RestorePoints
   readonly uploads: Semaphore = new Semaphore(UPLOADS_MAX)
   readonly counters = { uploadedBytes: 0, failureCount: 0 }
+  /** Sends the commits of all partitions, with one request in flight. */
+  readonly #commits = new Batcher(async (commits: readonly ArchiveCommit[]) => {
+    const { results } = await this.node.controller.send('commitArchives', { nodeId: this.node.config.nodeId, commits: [...commits] })
+    return new Map(commits.map((commit, at) => [commit, results[at]?.error]))
+  }, COMMITS_PER_REQUEST_MAX)
   readonly #backup: ClusterBackup
   readonly #log: Log
   readonly #closed = new AbortController()
@@ -79,7 +86,6 @@ export class Archive implements ArchiveServices {
     this.node = node
     this.stores = new Stores(config, open, this.#closed.signal)
     this.cache = new DownloadCache(runtime, config.limits.archiveCacheBytes)
-    this.commits = new CommitBatcher(node)
     this.#backup = new ClusterBackup(this)
     this.points = new RestorePoints(this, this.#backup, () => this.#archivedPartitions())
     this.#log = quietLog(runtime.log, runtime.clock)
@@ -119,6 +125,11 @@ export class Archive implements ArchiveServices {
       })
     }
     return this.#pointListing.points
+  }
+
+  async commit(commit: ArchiveCommit): Promise<void> {
+    const error = (await this.#commits.add(commit, 1)).get(commit)
+    if (error !== undefined) throw error
   }
 
   /** Returns the archive of a partition. Throws unless this node leads it. */

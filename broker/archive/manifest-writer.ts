@@ -182,7 +182,7 @@ export class ManifestWriter {
   async #commit(change: Pick<ArchiveCommit, 'state' | 'replacedManifest' | 'nextLeaderEpoch'>): Promise<void> {
     const { topicId, partition } = this.partition
     try {
-      await untilAborted(this.services.commits.commit({ topicId, partition, leaderEpoch: this.leaderEpoch, ...change }), this.signal)
+      await untilAborted(this.services.commit({ topicId, partition, leaderEpoch: this.leaderEpoch, ...change }), this.signal)
     } catch (error) {
       this.signal.throwIfAborted()
       throw error

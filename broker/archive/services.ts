@@ -1,10 +1,10 @@
 /** What the parts of the archive share on one node. */
 import type { TidemarkError } from '../../protocol/errors.ts'
+import type { ArchiveCommit } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { Semaphore } from '../../runtime/semaphore.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import type { Router } from '../records/router.ts'
-import type { CommitBatcher } from './commit-batcher.ts'
 import type { DownloadCache } from './download-cache.ts'
 import type { PointName } from './layout.ts'
 import type { Stores } from './stores.ts'
@@ -19,7 +19,6 @@ export interface ArchiveServices {
   readonly sharedStore: { readonly isConfirmed: boolean }
   readonly diverged: { add(name: string, description: string, content?: Buffer): Promise<void> }
   readonly cache: DownloadCache
-  readonly commits: CommitBatcher
   /** Bounds the objects that are in memory for an upload. */
   readonly uploads: Semaphore
   readonly counters: { uploadedBytes: number; failureCount: number }
@@ -31,6 +30,8 @@ export interface ArchiveServices {
   reviewSoon(partition: Partition): void
   /** The cluster's restore points, from a listing that the partitions share. The newest points may be missing. */
   recentPoints(): Promise<readonly PointName[]>
+  /** Resolves once the controller has committed the change. After a rejection it may still take effect. */
+  commit(commit: ArchiveCommit): Promise<void>
   /** Logs and counts the failure of a background operation. */
   failed(error: TidemarkError, fields: Readonly<Record<string, unknown>>): void
 }

@@ -1,6 +1,6 @@
 /** Direct reply-to: a reply address names a node and a channel, and a reply is delivered there at most once, without a queue. */
+import { Batcher } from '../limits/batcher.ts'
 import { THIS_NODE } from '../records/router.ts'
-import { Batcher } from './batcher.ts'
 import { type ExchangeDeps, randomId } from './services.ts'
 import { memoryOf, type QueuedMessage } from './stores/store.ts'
 

@@ -4,8 +4,8 @@ import { findEntry, type Topology, type TopologyEntry } from '../../controller/m
 import type { TopologyChange, TopologyResult } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { NodeRun, StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
 import { sleep } from '../../protocol/retry.ts'
+import { Batcher } from '../limits/batcher.ts'
 import { THIS_NODE } from '../records/router.ts'
-import { Batcher } from './batcher.ts'
 import { ExchangeError, type ExchangeErrorCode } from './operations/exchange-error.ts'
 import { CALL_TIMEOUT_MS, type ExchangeDeps } from './services.ts'
 

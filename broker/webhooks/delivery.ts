@@ -10,6 +10,7 @@ import type { PushAttempt, PushProgress } from '../../protocol/gen/tidemark/v1/p
 import type { Access } from '../access/access.ts'
 import { accessOfOwner, isOwnerDeleted } from '../access/owner-access.ts'
 import { groupConfigOf, setPaused } from '../groups/group-config.ts'
+import { Batcher } from '../limits/batcher.ts'
 import { LastingError } from '../limits/lasting-error.ts'
 import { ReadLease } from '../limits/read-memory.ts'
 import type { PartitionServices } from '../partitions/services.ts'
@@ -28,7 +29,6 @@ import type { WebhookHistory } from './history.ts'
 import { LeaseKeeper, leaseDurationMs } from './lease-keeper.ts'
 import { messageOf, TRUNCATED_HEADER } from './message.ts'
 import { ownerProblem } from './permissions.ts'
-import { Settler } from './settler.ts'
 
 export type DeliveryDeps = Pick<PartitionServices, 'connectionBudget' | 'controller' | 'counters' | 'guard' | 'time'> &
   JobsDeps &
@@ -101,7 +101,8 @@ export class Delivery {
   readonly #closed = new AbortController()
   readonly #running: Promise<void>
   readonly #history: WebhookHistory
-  readonly #settler: Settler
+  /** Each request waits for a disk write, so a partition has one in flight, and the settlements that arrive meanwhile share the next. */
+  readonly #settlers = new Map<number, Batcher<readonly Settlement[], unknown>>()
   readonly #breaker: CircuitBreaker
   readonly #leases: LeaseKeeper
   readonly #leaseMs: number
@@ -143,12 +144,7 @@ export class Delivery {
     this.#breaker = new CircuitBreaker(webhook)
     this.#leaseMs = leaseDurationMs(broker.config.sessionTimeoutMs)
     const { clock, timers } = broker.runtime
-    const submit = this.#submit.bind(this)
-    this.#leases = new LeaseKeeper({ clock, timers, leaseMs: this.#leaseMs, extend: submit })
-    // Ignore settlement errors: a record that cannot be settled is redelivered when its lease expires.
-    this.#settler = new Settler(async (partition, settlements) => {
-      await submit(partition, settlements).catch(() => {})
-    })
+    this.#leases = new LeaseKeeper({ clock, timers, leaseMs: this.#leaseMs, extend: this.#submit.bind(this) })
     this.#running = this.#run()
   }
 
@@ -442,7 +438,10 @@ export class Delivery {
     this.#memory.resize(this.#memory.bytes - memoryOfJobs(jobs))
     for (const [partition, partitionJobs] of Map.groupBy(jobs, (job) => job.partition)) {
       const settlements = partitionJobs.map(({ record, attempt }) => ({ offset: record.offset, attempt, outcome }))
-      void this.#settler.settle(partition, settlements).then(() => {
+      // Ignore settlement errors: a record that cannot be settled is redelivered when its lease expires.
+      const send = (batch: readonly (readonly Settlement[])[]) => this.#submit(partition, batch.flat()).catch(() => {})
+      const settler = this.#settlers.getOrInsertComputed(partition, () => new Batcher(send))
+      void settler.add(settlements).then(() => {
         this.#leasedCount -= settlements.length
         this.#wake()
       })

@@ -1,11 +1,11 @@
 /** Buffers a channel's publishes and settlements until it commits. Those of durable queues then share one transaction of the engine. */
 import { allOf } from '../../../runtime/concurrently.ts'
 import { chunksOf, nextTurn, SLICE_MS } from '../../../runtime/turns.ts'
+import { BATCH_BYTES_MAX } from '../../limits/batcher.ts'
 import { acknowledgeStep } from '../../queues/operations/receipts.ts'
 import { nodeContext } from '../../records/node-context.ts'
 import type { NewRecord } from '../../records/topic-writer.ts'
 import { type TransactionStep, writeAtomically, writeStep } from '../../transactions/operations/atomic-write.ts'
-import { BATCH_BYTES_MAX } from '../batcher.ts'
 import { queueNameOf } from '../names.ts'
 import { ExchangeError } from '../operations/exchange-error.ts'
 import type { LiveQueue } from '../queue/live-queue.ts'
