@@ -5,23 +5,11 @@
  * batches as separate pieces. A streamed `FetchRequest` has a handwritten encoder, because a consumer at the end of the log sends one per
  * batch. Property tests verify compatibility with the generated code, which all other messages use.
  */
-import { BinaryReader, BinaryWriter } from '@bufbuild/protobuf/wire'
-import type * as grpc from '@grpc/grpc-js'
+import { BinaryWriter } from '@bufbuild/protobuf/wire'
 import { thrownMessage } from '../../runtime/identity.ts'
 import { TidemarkError } from '../errors.ts'
 import { ErrorDetail } from '../gen/tidemark/v1/errors.ts'
-import {
-  type Acks,
-  type DeleteRecordsRequest,
-  type DeleteRecordsResponse,
-  type DescribeLogsRequest,
-  type DescribeLogsResponse,
-  type FetchRequest,
-  type ListOffsetsRequest,
-  type ListOffsetsResponse,
-  LogService,
-  ProduceResponse,
-} from '../gen/tidemark/v1/log.ts'
+import { type Acks, type FetchRequest, LogService, type ProduceResponse } from '../gen/tidemark/v1/log.ts'
 import { bytesTag, FieldReader, FieldWriter, varintTag } from './protobuf-fields.ts'
 import { FIELDS_MAX } from './request-bounds.ts'
 import { scatter } from './scatter-message.ts'
@@ -63,8 +51,6 @@ export interface FetchResponseMessage {
 export type ProduceResponseMessage = ProduceResponse
 export type FetchRequestMessage = FetchRequest
 
-const WIRE = { varint: 0, fixed64: 1, bytes: 2, fixed32: 5 } as const
-
 /** The typical encoded size of a message's own fields, and of each partition's. */
 const ENTRY_BYTES = 48
 const NO_BYTES: Buffer = Buffer.alloc(0)
@@ -94,39 +80,34 @@ export function encodeProduceRequest(message: ProduceRequestMessage): Buffer {
 
 export function decodeProduceRequest(bytes: Buffer): ProduceRequestMessage {
   return decoding('ProduceRequest', () => {
-    const reader = new BinaryReader(bytes)
+    const reader = new FieldReader(bytes)
     const message = { correlationId: 0, acks: 0 as Acks, timeoutMs: 0, partitions: [] as PartitionProduceMessage[] }
-    while (reader.pos < bytes.length) {
-      const [field, wire] = reader.tag()
-      if (field === 1 && wire === WIRE.varint) message.correlationId = uint53(reader)
-      else if (field === 2 && wire === WIRE.varint) message.acks = reader.int32() as Acks
-      else if (field === 3 && wire === WIRE.varint) message.timeoutMs = reader.uint32()
-      else if (field === 4 && wire === WIRE.bytes) pushBounded(message.partitions, decodePartitionProduce(slice(reader, bytes)))
-      else reader.skip(wire, field)
+    while (reader.hasMore) {
+      const tag = reader.uint()
+      if (tag === varintTag(1)) message.correlationId = reader.uint()
+      else if (tag === varintTag(2)) message.acks = reader.int32() as Acks
+      else if (tag === varintTag(3)) message.timeoutMs = reader.uint32()
+      else if (tag === bytesTag(4)) pushBounded(message.partitions, reader.message(decodePartitionProduce))
+      else reader.skip(tag)
     }
     return message
   })
 }
 
-function decodePartitionProduce(bytes: Buffer): PartitionProduceMessage {
-  const reader = new BinaryReader(bytes)
-  let topic = ''
-  let topicId: Buffer = NO_BYTES
-  let partition = 0
-  let leaderEpochPlusOne = 0
-  let batch: Buffer = NO_BYTES
-  let expectedOffset: number | undefined
-  while (reader.pos < bytes.length) {
-    const [field, wire] = reader.tag()
-    if (field === 1 && wire === WIRE.bytes) topic = reader.string()
-    else if (field === 2 && wire === WIRE.bytes) topicId = slice(reader, bytes)
-    else if (field === 3 && wire === WIRE.varint) partition = reader.int32()
-    else if (field === 4 && wire === WIRE.varint) leaderEpochPlusOne = reader.int32()
-    else if (field === 5 && wire === WIRE.bytes) batch = slice(reader, bytes)
-    else if (field === 6 && wire === WIRE.varint) expectedOffset = uint53(reader)
-    else reader.skip(wire, field)
+function decodePartitionProduce(reader: FieldReader): PartitionProduceMessage {
+  const expectedOffset = undefined as number | undefined
+  const entry = { topic: '', topicId: NO_BYTES, partition: 0, leaderEpochPlusOne: 0, batch: NO_BYTES, expectedOffset }
+  while (reader.hasMore) {
+    const tag = reader.uint()
+    if (tag === bytesTag(1)) entry.topic = reader.string()
+    else if (tag === bytesTag(2)) entry.topicId = reader.bytes()
+    else if (tag === varintTag(3)) entry.partition = reader.int32()
+    else if (tag === varintTag(4)) entry.leaderEpochPlusOne = reader.int32()
+    else if (tag === bytesTag(5)) entry.batch = reader.bytes()
+    else if (tag === varintTag(6)) entry.expectedOffset = reader.uint()
+    else reader.skip(tag)
   }
-  return { topic, topicId, partition, leaderEpochPlusOne, batch, expectedOffset }
+  return entry
 }
 
 export function encodeFetchRequest(message: FetchRequest): Buffer {
@@ -210,24 +191,9 @@ function decodePartitionFetchResult(reader: FieldReader): PartitionFetchResultMe
   return result
 }
 
-/** The next length-delimited field as a slice of `bytes`. Throws when the length is too large. */
-export function slice(reader: BinaryReader, bytes: Buffer): Buffer {
-  const length = reader.uint32()
-  const start = reader.pos
-  if (length > bytes.length - start) throw new RangeError(`a field claims ${length} bytes, ${bytes.length - start} are left`)
-  reader.pos = start + length
-  return bytes.subarray(start, start + length)
-}
-
 export function pushBounded<T>(list: T[], item: T): void {
   if (list.length >= FIELDS_MAX) throw new RangeError(`more than ${FIELDS_MAX} partitions`)
   list.push(item)
-}
-
-function uint53(reader: BinaryReader): number {
-  const value = Number(reader.uint64())
-  if (value > Number.MAX_SAFE_INTEGER) throw new RangeError('a number exceeds 2^53')
-  return value
 }
 
 function decoding<T>(messageType: string, decode: () => T): T {
@@ -255,14 +221,3 @@ export const logService = {
     responseDeserialize: decodeFetchResponse,
   },
 } as const
-
-/** The server-side handlers of `logService`. */
-export interface LogHandlers extends grpc.UntypedServiceImplementation {
-  produce: grpc.handleUnaryCall<ProduceRequestMessage, ProduceResponse>
-  fetch: grpc.handleUnaryCall<FetchRequest, FetchResponseMessage>
-  produceStream: grpc.handleBidiStreamingCall<ProduceRequestMessage, ProduceResponse>
-  fetchStream: grpc.handleBidiStreamingCall<FetchRequest, FetchResponseMessage>
-  listOffsets: grpc.handleUnaryCall<ListOffsetsRequest, ListOffsetsResponse>
-  deleteRecords: grpc.handleUnaryCall<DeleteRecordsRequest, DeleteRecordsResponse>
-  describeLogs: grpc.handleUnaryCall<DescribeLogsRequest, DescribeLogsResponse>
-}

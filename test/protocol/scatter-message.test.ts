@@ -1,7 +1,7 @@
 import * as grpc from '@grpc/grpc-js'
 import { afterEach, expect, it } from 'vitest'
 import { FetchRequest, ProduceResponse } from '../../protocol/gen/tidemark/v1/log.ts'
-import { type FetchResponseMessage, type LogHandlers, logService, type ProduceRequestMessage } from '../../protocol/grpc/log-codec.ts'
+import { type FetchResponseMessage, logService, type ProduceRequestMessage } from '../../protocol/grpc/log-codec.ts'
 import { piecesOf, scatter } from '../../protocol/grpc/scatter-message.ts'
 
 /** Sends the codec's messages through a plain grpc-js client and server. */
@@ -37,13 +37,20 @@ function fetchResponse(correlationId: number): FetchResponseMessage {
 }
 
 /** A server that records its requests. The first `failures` unary produce calls fail as unavailable. */
+interface LogHandlers extends grpc.UntypedServiceImplementation {
+  produce: grpc.handleUnaryCall<ProduceRequestMessage, ProduceResponse>
+  fetch: grpc.handleUnaryCall<FetchRequest, FetchResponseMessage>
+  produceStream: grpc.handleBidiStreamingCall<ProduceRequestMessage, ProduceResponse>
+  fetchStream: grpc.handleBidiStreamingCall<FetchRequest, FetchResponseMessage>
+}
+
 async function start(seen: ProduceRequestMessage[], failures = 0, options: grpc.ChannelOptions = {}): Promise<TypedClient> {
   let failuresLeft = failures
   const answer = (request: ProduceRequestMessage): ProduceResponse => {
     seen.push(request)
     return { ...ProduceResponse.decode(Buffer.alloc(0)), correlationId: request.correlationId }
   }
-  const handlers: Partial<LogHandlers> = {
+  const handlers: LogHandlers = {
     produce: (call, callback) => {
       const response = answer(call.request)
       if (failuresLeft-- > 0) callback({ code: grpc.status.UNAVAILABLE })
