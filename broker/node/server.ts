@@ -179,7 +179,7 @@ class Node implements RunningNode {
     this.#options = options
     this.#network = options.network ?? tcpNetwork
     this.#time = new ClusterTime(runtime)
-    this.#callStreams = new NodeCallStreams(runtime, () => ({ proof: this.#secret?.proof, tls: this.#tls?.client }))
+    this.#callStreams = new NodeCallStreams(runtime, () => ({ proof: this.#secret?.proof, tls: this.#tls?.certificates.client }))
   }
 
   get nodeId(): number {
@@ -432,7 +432,7 @@ class Node implements RunningNode {
     return {
       version: VERSION,
       portStats: () => this.#listening?.stats ?? NO_CONNECTIONS,
-      certificate: () => this.#tls?.status,
+      certificate: () => this.#tls?.certificates.status,
       storageStats: () => ({
         syncCount: dataDir.health.latency.syncCount,
         syncTotalMs: dataDir.health.latency.syncTotalMs,
@@ -468,7 +468,8 @@ class Node implements RunningNode {
       channel: new NetworkReplicaChannel({
         addressOf: (id) => cluster.registeredAddress(id),
         channels: cluster.channels,
-        credentials: this.#network.dial === undefined ? () => ({ proof: this.#secret?.proof, tls: this.#tls?.client }) : undefined,
+        credentials:
+          this.#network.dial === undefined ? () => ({ proof: this.#secret?.proof, tls: this.#tls?.certificates.client }) : undefined,
       }),
       replicaLagMaxMs,
       partitions: () => partitions,
@@ -535,7 +536,7 @@ class Node implements RunningNode {
         await this.#dataDir?.close()
       } finally {
         this.#listening?.destroy()
-        this.#tls?.close()
+        this.#tls?.certificates.close()
       }
     }
     if (this.#backgroundTasks.length > 0) this.#runtime.log.info('node.stopped', { nodeId: this.nodeId })

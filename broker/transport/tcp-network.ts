@@ -119,7 +119,7 @@ export const tcpNetwork: NodeNetwork = {
       new AddressLimits(perAddress(limits), clock),
       tls?.acceptor(limits.handshakeTimeoutMs),
     )
-    tls?.checkForCluster(() => interNodeHosts(config, broker()))
+    tls?.certificates.checkForCluster(() => interNodeHosts(config, broker()))
     const opened = await ports.listen()
     return {
       ports: opened,

@@ -30,7 +30,7 @@ export class KafkaServer {
     this.#readBudget = new ReceiveBudget('bytes of Kafka requests being read', config.limits.produceInflightBytesMax, runtime)
   }
 
-  /** Serves a new Kafka connection. See `PortHandlers.kafka` for `listenerIndex` and `number`. */
+  /** Serves a new Kafka connection. See `PortHandlers.serve` for `listenerIndex` and `number`. */
   inject(socket: net.Socket, listenerIndex: number, number: number = ++this.#injectedCount): void {
     this.#connections.add(socket)
     // When a proxy restarts, thousands of connections end at once. Node.js would close them all in one turn.

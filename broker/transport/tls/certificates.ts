@@ -30,7 +30,7 @@ const FILES = ['cert', 'key', 'ca'] as const
 export type Pems = Readonly<Record<(typeof FILES)[number], Buffer | undefined>>
 
 /** Returns the host names at which other nodes connect to this one, or undefined if there are no other nodes. */
-export type InterNodeHosts = () => readonly string[] | undefined
+type InterNodeHosts = () => readonly string[] | undefined
 
 interface Loaded extends Inspected {
   readonly pems: Pems

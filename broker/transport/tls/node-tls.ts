@@ -1,13 +1,12 @@
-/** The TLS of a node: its certificates, inbound handshakes and connections to other nodes. Loaded only if a certificate is configured. */
+/** The TLS of a node: its certificates, inbound handshakes and connections to other nodes. */
 import * as grpc from '@grpc/grpc-js'
 import { splitAddress } from '../../../protocol/naming/addresses.ts'
 import { type Dial, dialSecurely, type Security } from '../../../protocol/grpc/grpc-dial.ts'
 import type { Log, Runtime } from '../../../runtime/runtime.ts'
-import { isInterrupted, speaksNoTls, type TlsClient } from '../../../runtime/tls-client.ts'
+import { isInterrupted, speaksNoTls } from '../../../runtime/tls-client.ts'
 import type { TlsSettings } from '../../config/node-config.ts'
 import { quietLog } from '../../limits/quiet-log.ts'
-import type { CertificateStatus } from '../../monitoring/node-status.ts'
-import { Certificates, type InterNodeHosts } from './certificates.ts'
+import { Certificates } from './certificates.ts'
 import { TlsAcceptor } from './tls-acceptor.ts'
 
 /**
@@ -19,11 +18,11 @@ const PLAINTEXT_FALLBACK_MS = 10_000
 export class NodeTls {
   /** Connects to other nodes. If TLS is optional, it falls back to plaintext for nodes without TLS. */
   readonly dial: Dial
+  readonly certificates: Certificates
   readonly #settings: TlsSettings
   readonly #runtime: Runtime
   /** A rate-limited log, because peers can trigger TLS events repeatedly. */
   readonly #log: Log
-  readonly #certificates: Certificates
   /** For each address, the monotonic time until which it is dialled without TLS. */
   readonly #plainUntilMs = new Map<string, number>()
 
@@ -31,7 +30,7 @@ export class NodeTls {
     this.#settings = settings
     this.#runtime = runtime
     this.#log = quietLog(runtime.log, runtime.clock)
-    this.#certificates = certificates
+    this.certificates = certificates
     const secure: Security['secure'] = (socket, address) => this.secure(socket, address)
     this.dial = dialSecurely({ secure, credentials: () => grpc.credentials.createFromSecureContext(certificates.client.context) })
   }
@@ -41,27 +40,9 @@ export class NodeTls {
     return new NodeTls(settings, runtime, await Certificates.open(settings, runtime))
   }
 
-  get status(): CertificateStatus {
-    return this.#certificates.status
-  }
-
-  /** The TLS client for connections to other nodes, with the current certificates. */
-  get client(): TlsClient {
-    return this.#certificates.client
-  }
-
-  /** Enables the warnings about a certificate that other nodes would reject. */
-  checkForCluster(hosts: InterNodeHosts): void {
-    this.#certificates.checkForCluster(hosts)
-  }
-
   /** Creates the TLS acceptor for the node's listeners. */
   acceptor(handshakeTimeoutMs: number): TlsAcceptor {
-    return new TlsAcceptor(this.#settings, this.#certificates, handshakeTimeoutMs, this.#runtime.timers, this.#log)
-  }
-
-  close(): void {
-    this.#certificates.close()
+    return new TlsAcceptor(this.#settings, this.certificates, handshakeTimeoutMs, this.#runtime.timers, this.#log)
   }
 
   /** Upgrades a connection to another node to TLS. Skips the upgrade if TLS is optional and that node recently had none. */
@@ -69,7 +50,7 @@ export class NodeTls {
     const { clock } = this.#runtime
     if (clock.monotonic() < (this.#plainUntilMs.get(address) ?? 0)) return socket
     try {
-      return await this.#certificates.client.secure(socket, splitAddress(address)?.host ?? address)
+      return await this.certificates.client.secure(socket, splitAddress(address)?.host ?? address)
     } catch (error) {
       const isPlain = speaksNoTls(error)
       if (isPlain && !this.#settings.isRequired) {
