@@ -25,7 +25,6 @@ interface FeatureRow {
 }
 
 const FEATURES = {
-  'job-retries': { level: 8, title: 'freeing the deduplication value of a job' },
   'group-redrives': { level: 9, title: 'a redrive for one group' },
   'default-replicas': { level: 9, title: 'the automatic raising of replication factors' },
   'duplicate-search': { level: 9, title: 'the cancellation of duplicates that a queue has not read' },

@@ -4,7 +4,7 @@
  */
 import { checkKept, type KeptSetting, keptSetting } from './kept-settings.ts'
 import { invalidConfig } from './setting-types.ts'
-import { checkTopicConfig, parseTopicSetting, topicFeatureOf, TOPIC_SETTINGS, type ValueRules } from './topic-config.ts'
+import { checkTopicConfig, parseTopicSetting, isPerTopicOnly, TOPIC_SETTINGS, type ValueRules } from './topic-config.ts'
 import { nearestName } from '../naming/nearest-name.ts'
 
 export interface ClusterSetting extends ValueRules {
@@ -126,7 +126,7 @@ export function keptClusterSetting(key: string): KeptSetting | undefined {
 
 /** Whether the topic setting can have a cluster-wide default. */
 export function isTopicDefault(key: string): boolean {
-  return (Object.hasOwn(TOPIC_SETTINGS, key) && !topicFeatureOf(key)) || BROKER_NAMES.has(key)
+  return (Object.hasOwn(TOPIC_SETTINGS, key) && !isPerTopicOnly(key)) || BROKER_NAMES.has(key)
 }
 
 /** Parses the value that `configs` has for `key`, a setting in `CLUSTER_SETTINGS`. Undefined if it is not set. */
@@ -138,7 +138,7 @@ export function clusterNumber(configs: Readonly<Record<string, string>>, key: st
 /** Throws `INVALID_CONFIG` unless `key` is a cluster setting. */
 export function checkClusterKey(key: string): void {
   if (clusterSetting(key) !== undefined || isTopicDefault(key) || KEPT_BROKER_SETTINGS.has(key)) return
-  if (topicFeatureOf(key)) throw invalidConfig(`${key} has no cluster-wide default; set it on each topic`)
+  if (isPerTopicOnly(key)) throw invalidConfig(`${key} has no cluster-wide default; set it on each topic`)
   throw invalidConfig(`${JSON.stringify(key.slice(0, 80))} cannot be changed at run time; ${alternativeTo(key)}`)
 }
 

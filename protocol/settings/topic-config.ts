@@ -496,14 +496,12 @@ export function parseTopicSetting(key: string, rules: ValueRules, given: string)
 }
 
 /**
- * The feature of a topic setting that has no cluster-wide default, or undefined for other settings. As a default, a backlog limit would
- * block every topic that has no queue, and `schema.required` every topic that has no subject.
+ * Whether a topic setting has no cluster-wide default. As a default, a backlog limit would block every topic that has no queue, and
+ * `schema.required` every topic that has no subject.
  */
-export function topicFeatureOf(key: string): 'backlog-limit' | 'job-options' | 'required-schemas' | 'sqs' | undefined {
-  if (key === 'schema.required') return 'required-schemas'
-  if (key === 'backlog.max.records' || key === 'backlog.groups') return 'backlog-limit'
-  if (key === 'jobs.dedupe.window.ms' || key === 'jobs.overdue') return 'job-options'
-  return /^(jobs|sqs)\./.test(key) && Object.hasOwn(TOPIC_SETTINGS, key) ? 'sqs' : undefined
+export function isPerTopicOnly(key: string): boolean {
+  if (key === 'schema.required' || key === 'backlog.max.records' || key === 'backlog.groups') return true
+  return /^(jobs|sqs)\./.test(key) && Object.hasOwn(TOPIC_SETTINGS, key)
 }
 
 /** Whether neither retention nor compaction removes an unfinished job. */

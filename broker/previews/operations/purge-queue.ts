@@ -30,7 +30,6 @@ export async function purgeQueue(context: RequestContext, broker: PurgeQueueDeps
   context.access.check('delete', 'group', group)
   context.access.check('read', 'topic', name)
   const { topic, metadataVersion } = await currentTopic(broker, name)
-  if (freeDedupe) checkAllNodesSupport(broker.view.image, 'job-retries')
   const queues = await listQueues(broker, { group, topicId: topic.topicId, knownQueues: queueIdsOf(group, topic) }, RETRY_MS)
   if (group === '' || queues.length === 0)
     throw new TidemarkError('GROUP_ID_NOT_FOUND', `group ${group} has no queue on topic ${name}`, { outcome: 'failed' })
