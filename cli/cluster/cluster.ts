@@ -43,7 +43,7 @@ function status(options: GlobalOptions): Promise<void> {
       await printOne({ ...cluster }, options.output)
       return
     }
-    note(`cluster ${cluster.clusterId}${cluster.featureLevel === undefined ? '' : `, feature level ${cluster.featureLevel}`}`)
+    note(`cluster ${cluster.clusterId}, feature level ${cluster.featureLevel}`)
     warnIfNoController(cluster)
     await printRows(
       cluster.nodes.map(({ nodeId, host, port, rack, version, roles, ...node }) => ({

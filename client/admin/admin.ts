@@ -159,7 +159,7 @@ export interface NodeInfo {
   readonly degraded?: string | undefined
   /** The version of tidemark that the node runs. */
   readonly version: string
-  /** The highest feature level that the node supports. Undefined if the responding node is too old to report it. */
+  /** The highest feature level that the node supports. */
   readonly featureLevel?: number | undefined
   /** The roles of the node: `broker`, `controller` or both. */
   readonly roles: readonly string[]
@@ -171,7 +171,7 @@ export interface ClusterDescription {
   /** The node id of the active controller, or -1 if there is none. */
   readonly controllerId: number
   readonly nodes: readonly NodeInfo[]
-  /** The feature level that a node must support to join the cluster. Undefined if the responding node is too old to report it. */
+  /** The feature level that a node must support to join the cluster. */
   readonly featureLevel?: number | undefined
 }
 
@@ -331,7 +331,7 @@ export class Admin {
 
   /**
    * Changes cluster-wide topic defaults and replication throttles atomically. With `nodeId`, changes the throttles of that node. A default
-   * applies at once to every topic that does not override it. Throws `INVALID_CONFIG`, or `UPGRADE_REQUIRED` during a rolling upgrade.
+   * applies at once to every topic that does not override it. Throws `INVALID_CONFIG`.
    */
   async alterClusterConfigs(
     change: { readonly set?: Readonly<Record<string, string>>; readonly reset?: readonly string[] },

@@ -138,16 +138,16 @@ function settings(configs: Readonly<Record<string, string>>): string {
     .join(', ')
 }
 
-/**
- * Describes the creation, update or deletion of a webhook. Only the origin of its URL is recorded, because many services put a secret into
- * the path or the query string.
- */
 function changesOfChoice({ topics, keep }: ReplicaChoice): Change[] {
   const details = keep ? 'keep the replication factor' : 'raise the replication factor'
   if (topics.length === 0) return [{ action: 'reassign', type: 'cluster', name: '', details }]
   return topics.map((name) => ({ action: 'reassign', type: 'topic', name, details }))
 }
 
+/**
+ * Describes the creation, update or deletion of a webhook. Only the origin of its URL is recorded, because many services put a secret into
+ * the path or the query string.
+ */
 function changeOfWebhook({ name, before, after }: RequestOf<'alterPush'>): Change | undefined {
   if (after === undefined) return { action: 'delete', type: 'push', name }
   const route = `${after.topic} to ${URL.parse(after.url)?.origin ?? 'an invalid URL'}`

@@ -1,13 +1,14 @@
 /** Controller requests and responses survive a round trip through the wire format. */
 import { describe, expect, it } from 'vitest'
-import { Controller } from '../../../controller/controller.ts'
 import { decodeRequest, decodeResponse, encodeRequest, encodeResponse, methodOf } from '../../../controller/requests/request-codec.ts'
 import type { ControllerCall } from '../../../controller/requests/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { ClusterService } from '../../../protocol/gen/tidemark/v1/cluster.ts'
+import { ControllerService } from '../../../protocol/gen/tidemark/v1/controller.ts'
 import { contract, sampleMessage } from '../../fuzz/messages.ts'
 import { streamOf } from '../../support/random.ts'
 
-const CALLS = (Object.getOwnPropertyNames(Controller.prototype) as ControllerCall[]).filter((name) => methodOf(name)?.path !== undefined)
+const CALLS = Object.keys({ ...ControllerService, ...ClusterService }).filter((name) => name !== 'fetchMetadata') as ControllerCall[]
 const SAMPLES = 50
 const WORDS = { texts: ['orders', '1', 'AAAAAAAAAAAAAAAAAAAAAA'], bytes: [Buffer.alloc(16, 7)] }
 

@@ -9,7 +9,7 @@ import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } fr
 import { fenceNodes } from '../../../controller/metadata/node-states.ts'
 import { heartbeat, registerNode } from '../../../controller/metadata/nodes.ts'
 import { createTopics } from '../../../controller/metadata/topics.ts'
-import type { AlterPartitionResult, AlterPartitionsRequest } from '../../../controller/requests/requests.ts'
+import type { AlterPartitionResult, RequestOf } from '../../../controller/requests/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { MetadataRecord } from '../../../protocol/gen/tidemark/v1/metadata.ts'
 import { clusterOf, commit, createContext, idOf, requestOf, withElections } from '../../controller/fixtures.ts'
@@ -86,7 +86,10 @@ export class Images {
     return this.#after(number, 'prefer', preferLeaders)
   }
 
-  alter(number: number, request: AlterPartitionsRequest): { readonly next: number; readonly result: AlterPartitionResult | undefined } {
+  alter(
+    number: number,
+    request: RequestOf<'alterPartitions'>,
+  ): { readonly next: number; readonly result: AlterPartitionResult | undefined } {
     let result: AlterPartitionResult | undefined
     const next = this.#decide(number, (image) => {
       const { records, response } = alterPartitions(image, request)

@@ -21,7 +21,7 @@ import { fenceNodes, unfenceNode } from '../../../../controller/metadata/node-st
 import { assignClusterId, registerNode } from '../../../../controller/metadata/nodes.ts'
 import { createTopics } from '../../../../controller/metadata/topics.ts'
 import { MetadataView } from '../../../../controller/feed/metadata-view.ts'
-import type { AlterPartitionsRequest, AlterPartitionsResponse } from '../../../../controller/requests/requests.ts'
+import type { RequestOf, ResponseOf } from '../../../../controller/requests/requests.ts'
 import { DataDir } from '../../../../log/directory/data-dir.ts'
 import { BatchBuilder } from '../../../../protocol/records/batch-builder.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
@@ -176,7 +176,7 @@ export class ReplicaCluster {
         nodeEpoch: () => response.nodeEpoch,
         runtime,
         view,
-        controller: { send: ((_call: string, request: AlterPartitionsRequest) => this.#alter(node, running, request)) as never },
+        controller: { send: ((_call: string, request: RequestOf<'alterPartitions'>) => this.#alter(node, running, request)) as never },
         channel: this.network.channelOf(nodeId),
         replicaLagMaxMs: this.replicaLagMaxMs,
         partitions: () => running.registry,
@@ -350,7 +350,7 @@ export class ReplicaCluster {
     }
   }
 
-  async #alter(node: Node, running: Running, request: AlterPartitionsRequest): Promise<AlterPartitionsResponse> {
+  async #alter(node: Node, running: Running, request: RequestOf<'alterPartitions'>): Promise<ResponseOf<'alterPartitions'>> {
     const later = (): Promise<void> => new Promise((resolve) => this.time.after(this.chance() * 20, resolve))
     await later()
     const isLost = (): boolean => node.running !== running || this.chance() < this.lossiness
