@@ -61,7 +61,7 @@ it('replacing a schedule requires the write permission for both its current and 
 it('the record of a schedule is visible only with the read permission', async () => {
   const { metadata, node, access, schedule } = await setUp()
   const description = describeSchedule(node, schedule)
-  expect(redacted(access, description)).toMatchObject({ key: null, value: null, headers: [], isRecordHidden: true })
+  expect(redacted(access, description)).toMatchObject({ record: undefined, recordHidden: true })
   metadata.change(grant('read', 'reports'))
   expect(redacted(access, description)).toEqual(description)
 })
