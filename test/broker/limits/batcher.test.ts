@@ -1,7 +1,8 @@
 /** Items that arrive during a request share the next one. */
-import { setImmediate } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { Batcher } from '../../../broker/limits/batcher.ts'
+
+const nextTurn = () => new Promise((resolve) => setImmediate(resolve))
 
 it('processes one batch at a time, within the size limit, and continues after a failure', async () => {
   const requests: (PromiseWithResolvers<string> & { readonly items: readonly number[] })[] = []
@@ -11,13 +12,13 @@ it('processes one batch at a time, within the size limit, and continues after a 
     return response.promise
   }, 2)
   const first = batcher.add(1, 1)
-  await setImmediate()
+  await nextTurn()
   const results = Promise.allSettled([first, ...[2, 3, 4].map((item) => batcher.add(item, 1))])
-  await setImmediate()
+  await nextTurn()
   expect(requests).toHaveLength(1)
   requests[0]?.reject('lost')
   for (const at of [1, 2]) {
-    await setImmediate()
+    await nextTurn()
     requests[at]?.resolve(`batch ${at}`)
   }
   expect(requests.map(({ items }) => items)).toEqual([[1], [2, 3], [4]])
