@@ -22,15 +22,15 @@ type Plan = Omit<CreateMirrorResponse, 'created'>
 
 export async function planMirror(link: Link): Promise<Plan> {
   const plan: Plan = { topics: [], groups: [], usersToCreate: [], problems: [], warnings: [] }
-  const topics = await selectedTopics(link)
+  const topics = selectedTopics(link)
   if (topics.length === 0) plan.problems.push('no topic of the source matches; the source lists only topics that the user may describe')
   for (const step of [planNames, planRecords, planSettings, planGroups, planExistingGroups, planAccess, planSchemas])
     await step(link, plan, topics).catch((error: unknown) => plan.problems.push(TidemarkError.from(error).message))
   return { ...plan, problems: [...new Set(plan.problems)], warnings: [...new Set(plan.warnings)] }
 }
 
-async function planNames({ cluster, mirror: { settings } }: Link, plan: Plan): Promise<void> {
-  for (const name of cluster.topics.keys().filter(await selector(settings?.topics, settings?.excludeTopics))) {
+function planNames({ cluster, mirror: { settings } }: Link, plan: Plan): void {
+  for (const name of cluster.topics.keys().filter(selector(settings?.topics, settings?.excludeTopics))) {
     const problem = name.startsWith('__') ? 'starts with __, which marks internal topics' : topicNameProblem(name)
     if (problem !== undefined) plan.warnings.push(`topic ${name.slice(0, 300)} is not copied: its name ${problem}`)
     else if (companionSources(name).some((topic) => cluster.topics.has(topic)))

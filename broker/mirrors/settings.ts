@@ -15,7 +15,7 @@ const SETTINGS_LENGTH_MAX = 512 * 1024
 
 const patterns = new TopicPatterns()
 
-export async function checkSettings(settings: MirrorSettings): Promise<void> {
+export function checkSettings(settings: MirrorSettings): void {
   const invalid = (message: string) => invalidRequest(message, 'INVALID_CONFIG')
   const { source, topics, excludeTopics, groups, schemaRegistry } = settings
   if (source === undefined || source.brokers.length === 0) throw invalid('a mirror needs the address of a source broker')
@@ -37,7 +37,7 @@ export async function checkSettings(settings: MirrorSettings): Promise<void> {
 }
 
 /** Returns a test for the names that match `included`, which defaults to all, and do not match `excluded`. */
-export async function selector(included: string | undefined, excluded = ''): Promise<(name: string) => boolean> {
+export function selector(included: string | undefined, excluded = ''): (name: string) => boolean {
   return (name) => patterns.matches(included ?? '.*', name) && !patterns.matches(excluded, name)
 }
 

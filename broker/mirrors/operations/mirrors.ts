@@ -40,7 +40,7 @@ export async function createMirror(
   await beginChange(context, broker)
   if (!/^\w[\w.-]{0,99}$/.test(name))
     throw invalidRequest('the name of a mirror must have 1 to 100 letters, digits, dots, hyphens or underscores')
-  await checkSettings(settings)
+  checkSettings(settings)
   const existing = broker.view.image.mirrors.get(name)
   if (existing !== undefined && !isDeepStrictEqual(givenIn(existing.settings), givenIn(settings)))
     throw invalidRequest(`mirror ${name} already exists with different settings`, 'MIRROR_ALREADY_EXISTS')
@@ -53,7 +53,7 @@ export async function createMirror(
     const plan = await planMirror(link)
     if (dryRun) return { ...plan, created: false }
     await beginChange(context, broker)
-    const conflicts = nameConflicts(link, await selectedTopics(link))
+    const conflicts = nameConflicts(link, selectedTopics(link))
     if (conflicts.length > 0) throw invalidRequest(summarize(conflicts), 'TOPIC_ALREADY_EXISTS')
     if (plan.problems.length > 0) throw sourceError(`cannot create mirror ${name}: ${summarize(plan.problems)}`)
     await createWithTopics(link, () => beginChange(context, broker))
@@ -67,7 +67,7 @@ export async function createMirror(
 export function updateMirror(context: RequestContext, broker: MirrorDeps, { name, settings }: UpdateMirrorRequest): Promise<void> {
   return redefine(context, broker, name, async (before) => {
     const after = { ...before, settings: { ...before.settings, ...givenIn(settings) }, ...ownerOf(context) }
-    await checkSettings(after.settings)
+    checkSettings(after.settings)
     if (settings?.source !== undefined) await withLink(broker, after, () => beginChange(context, broker))
     return after
   })

@@ -31,7 +31,7 @@ type Mode = 'periodic' | 'final' | 'compare'
 
 /** The selected groups. An unreachable broker is reported in `errors`, so that it does not delay the groups of the others. */
 export async function listSourceGroups({ source, cluster, mirror }: Link): Promise<{ groups: SourceGroup[]; errors: string[] }> {
-  const matches = await selector(mirror.settings?.groups)
+  const matches = selector(mirror.settings?.groups)
   const results = await Promise.allSettled(
     cluster.brokers.map(async (brokerId) => (await (await source.broker(brokerId)).groups()).map((one) => ({ ...one, brokerId }))),
   )
@@ -105,7 +105,7 @@ export async function syncGroups(link: Link, topics: readonly MirrorTopic[], mod
 /** The source lists neither deleted groups nor those that the user may not describe. Only a request for their offsets distinguishes them. */
 async function findDeniedGroups(link: Link, topics: readonly MirrorTopic[], listed: readonly SourceGroup[]): Promise<string[]> {
   const { broker, source, cluster, mirror } = link
-  const matches = await selector(mirror.settings?.groups)
+  const matches = selector(mirror.settings?.groups)
   const [names, ids] = [new Set(listed.map(({ group }) => group)), new Set(topics.map(({ topicId }) => topicId))]
   const unlisted = broker.groups
     .shards()

@@ -9,7 +9,7 @@ export async function findUncopied(link: Link): Promise<MirrorWarning[]> {
   const { broker, mirror, source, cluster } = link
   const { image } = broker.view
   const promoted = topicsOfMirror(image, mirror.name).flatMap((topic) => (isMirrored(topic) ? [] : (cluster.topics.get(topic.name) ?? [])))
-  const topics = [...promoted, ...(mirror.promoted ? await selectedTopics(link) : [])]
+  const topics = [...promoted, ...(mirror.promoted ? selectedTopics(link) : [])]
   const endOf = await readOffsets(
     source,
     topics.flatMap(({ partitions }) => partitions),

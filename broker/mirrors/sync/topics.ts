@@ -16,8 +16,8 @@ import { type SourceSettings, type SourceTopic, sourceError } from '../source.ts
 const FIRST_TOPICS_MAX = 200
 
 /** The source topics that match the patterns or have a copy, except promoted ones. By convention, names with `__` are internal. */
-export async function selectedTopics({ broker, mirror, cluster }: Link): Promise<SourceTopic[]> {
-  const [matches, promoted] = [await selector(mirror.settings?.topics, mirror.settings?.excludeTopics), new Set(mirror.promotedTopics)]
+export function selectedTopics({ broker, mirror, cluster }: Link): SourceTopic[] {
+  const [matches, promoted] = [selector(mirror.settings?.topics, mirror.settings?.excludeTopics), new Set(mirror.promotedTopics)]
   return [...cluster.topics.values()]
     .filter(({ name }) => !name.startsWith('__') && topicNameProblem(name) === undefined && !promoted.has(name))
     .filter(({ name }) => matches(name) || broker.view.image.topics.get(name)?.mirror?.name === mirror.name)
@@ -43,7 +43,7 @@ export function nameConflicts(link: Link, topics: readonly SourceTopic[]): strin
 export async function createWithTopics(link: Link, authorize: () => Promise<void>): Promise<void> {
   const { broker, source, cluster } = link
   const mirror = { ...link.mirror, sourceClusterId: cluster.clusterId }
-  const first = (await selectedTopics(link)).slice(0, FIRST_TOPICS_MAX)
+  const first = selectedTopics(link).slice(0, FIRST_TOPICS_MAX)
   const settings = await source.settings(first.map(({ name }) => name))
   const topics = first.map((topic) => changeOf(link, topic, settings.get(topic.name)))
   await withPartitionMemory(broker, async (reserve) => {
@@ -68,7 +68,7 @@ export async function syncTopics(link: Link, scope: 'new' | 'all'): Promise<Mirr
   if (mirror.promoted) return []
   const isNew = ({ name, partitions }: SourceTopic): boolean =>
     partitions.length > (broker.view.image.topics.get(name)?.partitions.length ?? 0)
-  const selected = await selectedTopics(link)
+  const selected = selectedTopics(link)
   const names = selected.filter((topic) => scope === 'all' || isNew(topic)).map(({ name }) => name)
   // A copy may have been deleted because the source topic was recreated, and must not get the old topic id again.
   const { topics } = selected.some(isNew) ? await source.describe() : link.cluster
