@@ -8,19 +8,19 @@
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { backoffMs, sleep } from '../../../protocol/retry.ts'
-import type { Clock, Log, Random, Timer, Timers } from '../../../runtime/runtime.ts'
+import type { Log, Random, Timer } from '../../../runtime/runtime.ts'
 import { nextTurn } from '../../../runtime/turns.ts'
 import type { Deadlines } from '../../limits/deadlines.ts'
 import type { ReadMemory } from '../../limits/read-memory.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { ParkedFetch, Purgatory } from '../../partitions/purgatory.ts'
 import type { DecodingFilter } from '../../records/decoding-filter.ts'
-import { ConsumerShares, type Poll } from '../consumer-shares.ts'
 import { AdvanceDelivery, reportOn } from './advance-delivery.ts'
 import { CoordinatorView } from './coordinator-view.ts'
 import type { ScannedRange } from '../state/intake.ts'
 import { JobReader, type LeasedRecords, type Scan } from './job-reader.ts'
 import { changesQueue, type JobRequest, type JobResponse } from './job-request.ts'
+import { JobShares, type JobSharesParts } from './job-shares.ts'
 import { LeaderOptions, type LeaderOptionsParts } from './leader-options.ts'
 import { OrderingMonitor } from '../coordinator/ordering-monitor.ts'
 import { packBatches, packRecords, splitOverdue } from './pack-jobs.ts'
@@ -84,10 +84,8 @@ const NO_JOBS: LeaseRequest = { max: 0, leaseMs: 0, attemptsMax: 0 }
 /** Causes a round. It retires an id that no worker has, which changes nothing and does not create the queue. */
 const EMPTY_CALL: WorkerCall = { worker: '', settlements: [], wanted: NO_JOBS, retirement: { received: [] } }
 
-export interface PartitionQueueParts {
+export interface PartitionQueueParts extends JobSharesParts {
   readonly partition: Partition
-  readonly clock: Clock
-  readonly timers: Timers
   readonly random: Random
   readonly purgatory: Purgatory
   readonly deadlines: Deadlines
@@ -98,8 +96,6 @@ export interface PartitionQueueParts {
   readonly decide: (request: RoundRequest) => Promise<RoundResponse>
   /** Whether the queue is new and its partition was added after the group started. */
   readonly isAddedLater: () => Promise<boolean>
-  /** The number of AMQP and STOMP consumers that a node's worker serves. */
-  readonly consumerCountOf: (worker: string) => number
   readonly shared: SharedQueue
   readonly options: LeaderOptionsParts
   readonly createFilter: (conditions: readonly string[]) => DecodingFilter
@@ -118,11 +114,9 @@ export class PartitionQueue {
   readonly #policies: LeaderPolicies
   readonly #options: LeaderOptions
   readonly #advance: AdvanceDelivery
-  readonly #shares: ConsumerShares
+  readonly #shares: JobShares
   /** The pending worker requests, in order of arrival. */
   #calls: PendingCall[] = []
-  /** The average size of the records in the last response that had any. */
-  #recordBytes = 0
   #isRunning = false
   #isPaused: boolean
   #isClosed = false
@@ -141,7 +135,7 @@ export class PartitionQueue {
     this.#options = new LeaderOptions(parts.options, parts.clock, parts.log)
     this.#ordering = new OrderingMonitor(parts.clock)
     this.#advance = new AdvanceDelivery(parts, () => this.#submitOwn(EMPTY_CALL))
-    this.#shares = new ConsumerShares(parts, parts.consumerCountOf)
+    this.#shares = new JobShares(parts, this.#view, () => this.#leasesNothing)
     this.usedMs = parts.clock.monotonic()
   }
 
@@ -185,7 +179,7 @@ export class PartitionQueue {
       for (const other of this.#calls)
         if (other.request.worker === request.worker && !changesQueue(other.request)) other.complete(EMPTY_RESPONSE)
     const respond: ResponseCallback = (response) => {
-      if (call.servesConsumers && !TidemarkError.is(response)) this.#shares.answered(this.#pollOf(call), response.jobs.length)
+      if (!TidemarkError.is(response)) this.#shares.answered(call, response.jobs.length)
       onResponse(response)
     }
     const call = new PendingCall(request, this.usedMs, respond, () => this.#expire(call))
@@ -345,7 +339,7 @@ export class PartitionQueue {
     this.#unpark()
     try {
       while (this.#needsRound()) {
-        await (this.#shares.gather(() => this.#pollsOf(this.#calls), this.#view.knownJobsMax) ?? this.#runRound())
+        await (this.#shares.gather(this.#calls) ?? this.#runRound())
         // Yield to the event loop, so that the calls that arrive meanwhile are batched into the next round.
         await nextTurn(this.#parts.timers)
       }
@@ -390,7 +384,7 @@ export class PartitionQueue {
       if (delivery !== undefined) return await delivery
       const round = Math.floor(random.float() * ROUND_IDS)
       const { response, sentMs } = await this.#callCoordinator(calls, {
-        calls: this.#workerCallsOf(calls, scanned),
+        calls: this.#shares.workerCallsOf(calls, scanned),
         scanned,
         rescanned,
         isDedupeFull,
@@ -500,7 +494,7 @@ export class PartitionQueue {
       if ((mayWait && pollsLeft <= 0) || !this.#authorize(call)) continue
       if (mayWait && wanted.max > 0) pollsLeft--
       settledCount += settlements.length
-      if (call.servesConsumers) evenShare ??= this.#view.knownJobsMax / this.#pollsOf(this.#calls).length
+      if (call.servesConsumers) evenShare ??= this.#shares.evenShare(this.#calls)
       wantedCount += call.servesConsumers ? Math.min(wanted.max, evenShare as number) : wanted.max
       resultBytes += resultBytesOf(call.request)
       calls.push(call)
@@ -535,7 +529,7 @@ export class PartitionQueue {
   #scan(requests: readonly JobRequest[], policy: RoundPolicy | undefined): Promise<Scan> {
     const { status } = this.#view
     if (status === undefined) return this.#initialRange(requests)
-    const wantedCount = requests.reduce((sum, request) => sum + this.#leaseRequestOf(request).max, 0)
+    const wantedCount = requests.reduce((sum, request) => sum + this.#shares.leaseRequestOf(request).max, 0)
     const { filter, isShortOfJobs } = this.#policies
     return this.#reader.scan(status, {
       requests,
@@ -559,44 +553,6 @@ export class PartitionQueue {
     // already deleted count as expired.
     const from = start > 0 && (await this.#parts.isAddedLater()) ? 0 : start
     return { from, upTo: from, jobs: [] }
-  }
-
-  /**
-   * Limits the number of requested jobs to about as many as fit into `maxBytes`, based on the size of recent records. Requests no jobs
-   * while the group is paused.
-   */
-  #leaseRequestOf({ wanted, maxBytes }: JobRequest): LeaseRequest {
-    if (this.#leasesNothing) return { ...wanted, max: 0 }
-    const fitting = this.#recordBytes === 0 ? wanted.max : Math.ceil(maxBytes / this.#recordBytes)
-    return fitting < wanted.max ? { ...wanted, max: Math.max(1, fitting) } : wanted
-  }
-
-  #pollOf({ request }: PendingCall): Poll {
-    return { worker: request.worker, max: this.#leaseRequestOf(request).max }
-  }
-
-  #pollsOf(calls: readonly PendingCall[]): Poll[] {
-    return calls.filter((call) => call.servesConsumers && !call.isDone).map((call) => this.#pollOf(call))
-  }
-
-  /** The requests of a round, each limited to what its worker may lease. */
-  #workerCallsOf(calls: readonly PendingCall[], scanned: ScannedRange): WorkerCall[] {
-    const polls = calls.filter((call) => call.servesConsumers).map((call) => this.#pollOf(call))
-    const shares = this.#shares.divide(polls, (this.#view.status?.readyCount ?? 0) + scanned.jobs.length).values()
-    return calls.map(({ request, servesConsumers }) => {
-      const wanted = this.#withRestOfBatch(request, calls.length, scanned)
-      return { ...request, wanted: servesConsumers ? { ...wanted, max: shares.next().value as number } : wanted }
-    })
-  }
-
-  /**
-   * Raises the job limit of a `takesRest` request to the whole scanned range, which ends at a batch boundary. This applies only if the
-   * request is the only one in its round.
-   */
-  #withRestOfBatch(request: JobRequest, callCount: number, { jobs }: ScannedRange): LeaseRequest {
-    const wanted = this.#leaseRequestOf(request)
-    const isAlone = callCount === 1 && request.takesRest === true && wanted.max > 0
-    return isAlone ? { ...wanted, max: Math.max(wanted.max, jobs.length) } : wanted
   }
 
   /**
@@ -678,7 +634,7 @@ export class PartitionQueue {
       const count = packed.jobs.length + (packed.leased?.length ?? 0)
       this.release(worker, [...overdue, ...excess])
       if (gone.length > 0) this.#settle(worker, gone)
-      if (count > 0) this.#recordBytes = packed.bytes / count
+      if (count > 0) this.#shares.recordBytes = packed.bytes / count
       if (count === 0 && settlements.length === 0 && wanted.max > 0 && scanWarning === undefined) return
       const settlementAt = (index: number): Settlement => settlements[index] as Settlement
       const refused = { lost: lost.map(settlementAt), blocked: blocked?.map(settlementAt), cancelled: cancelled?.map(settlementAt) }
