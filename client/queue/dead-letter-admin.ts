@@ -74,8 +74,6 @@ export interface RedriveOptions extends DeadLetterOptions {
 export interface DeadLetterResult {
   /** The number of dead letters that were listed, redriven or dropped. */
   readonly count: number
-  /** The number of dead letters that were skipped because they had already been redriven three times. The same as `skipped.exhausted`. */
-  readonly exhausted: number
   /** The number of skipped letters for each reason. */
   readonly skipped: Readonly<Record<DeadLetterSkipReason, number>>
   /** Set by the dry run of a redrive or drop. Pass it as the option `bounds` to change only the letters that were counted or skipped. */
@@ -263,7 +261,7 @@ class Pager {
   }
 
   #result(): DeadLetterResult {
-    return { count: this.#count, exhausted: this.#skipped.exhausted, skipped: { ...this.#skipped } }
+    return { count: this.#count, skipped: { ...this.#skipped } }
   }
 }
 

@@ -245,7 +245,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     for (const redriven of [0, 1, 2, 3]) {
       await rejectAll(tm, queue)
       expect(await lettersOf(tm, queue)).toMatchObject([{ redriven }])
-      expect(await letters.redrive(queue)).toMatchObject(redriven < 3 ? { count: 1 } : { count: 0, exhausted: 1 })
+      expect(await letters.redrive(queue)).toMatchObject(redriven < 3 ? { count: 1 } : { count: 0, skipped: { exhausted: 1 } })
     }
   })
 
