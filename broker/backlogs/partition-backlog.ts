@@ -3,6 +3,7 @@
  * therefore overestimates the backlog.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { GroupBacklog as GroupBacklogMessage } from '../../protocol/gen/tidemark/v1/backlogs.ts'
 import { countOffsets } from '../../protocol/records/offset-gaps.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import type { Partition } from '../partitions/partition.ts'
@@ -25,13 +26,7 @@ const DEADLOCK_MS = 3000
 
 const NOT_STARTED: Progress = { nextOffset: 0, unfinished: 0 }
 
-export interface GroupBacklog {
-  readonly group: string
-  readonly records: number
-  /** Records per second, or 0 if unknown. */
-  readonly drainRate: number
-  readonly expectedWaitMs?: number | undefined
-}
+export type GroupBacklog = Readonly<GroupBacklogMessage>
 
 interface Measurement {
   readonly records: number

@@ -7,6 +7,7 @@
  */
 import { hash } from 'node:crypto'
 import type { ClaimIdsResponse } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
+import type { QueueClaimsValue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { murmur2 } from '../../../protocol/records/partitioner.ts'
 import { ClaimIndex } from './claim-index.ts'
 
@@ -22,12 +23,7 @@ const PAGE_BYTES = 64 * CLAIM_BYTES
 /** Waivers have the format of claims, and are evicted like them. Their pages have this partition. */
 const WAIVERS = -1
 
-export interface ClaimPage {
-  readonly partition: number
-  readonly leaderEpoch: number
-  readonly claimedMs: number
-  readonly claims: Buffer
-}
+export type ClaimPage = Readonly<QueueClaimsValue>
 
 export interface ClaimRecord {
   readonly kind: 'claims'

@@ -1,4 +1,5 @@
 /** The part of a queue's state that serves job options: indexes of its jobs, and the records that only these options need. Pure. */
+import type { QueueHold } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { isTimedToken } from '../../../protocol/jobs/job-ids.ts'
 import { BLOCKED_JOB_BYTES, DEDUPE_ID, ENTRY_BYTES, FAILED_DEPENDENT } from './queue-memory.ts'
 import { type CauseRecord, FailureCauses } from '../retries/failure-causes.ts'
@@ -22,12 +23,7 @@ export interface StoredOptions {
 }
 
 /** See `../dependencies/result-holds.ts`, and `QueueHold` for the fields. */
-export interface ResultHold {
-  readonly topicId: string
-  readonly group: string
-  readonly delayMs: number
-  readonly untilMs: number
-}
+export type ResultHold = Readonly<QueueHold>
 
 export type OptionRecord =
   | ClaimRecord

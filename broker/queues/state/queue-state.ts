@@ -10,7 +10,15 @@
  * Offsets are grouped into blocks. Each block is one record of the state log, and is rewritten whenever one of its jobs changes. A block
  * without unfinished jobs is deleted, so the size of the state depends on the unfinished jobs and not on the length of the partition.
  */
-import type { QueueAdvanceLease, QueuePendingLetters, RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
+import type {
+  QueueAdvanceLease,
+  QueueKeyBacklog,
+  QueueKeying,
+  QueuePendingLetters,
+  QueuePermitHolding,
+  QueueRecheck,
+  QueueReview,
+} from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import type { JobError } from '../../../protocol/jobs/job-states.ts'
 import type { ProducerEpoch } from '../../transactions/markers.ts'
 import { errorBytesOf } from './job-errors.ts'
@@ -103,24 +111,13 @@ export interface LatestKey {
 }
 
 /** How a queue uses the keys of its jobs: see `../limits/keying.ts`. */
-export interface Keying {
-  readonly isLatest: boolean
-  /** If above 0, keys do not order the jobs, and at most this many jobs of a key are leased. */
-  readonly perKey: number
-}
+export type Keying = Readonly<QueueKeying>
 
 /** The progress of a recheck: see `../limits/keying.ts`. */
-export interface Recheck {
-  readonly offset: number
-  /** True if superseded jobs were restored because the partition lost records. */
-  readonly isAfterLoss: boolean
-}
+export type Recheck = Readonly<QueueRecheck>
 
 /** The offsets that remain to be searched: see `../limits/review.ts`. */
-export interface Review {
-  readonly offset: number
-  readonly upTo: number
-}
+export type Review = Readonly<QueueReview>
 
 /** See `../limits/shared-state.ts`. */
 export interface SharedState {
@@ -137,13 +134,7 @@ export interface SharedState {
 }
 
 /** The permits of one partition: see `../limits/concurrency/permit-pool.ts`. */
-export interface PermitHolding {
-  /** The partition's queue, if it shares its limits. */
-  readonly member?: RankedQueue | undefined
-  readonly partition: number
-  readonly count: number
-  readonly token: number
-}
+export type PermitHolding = Readonly<QueuePermitHolding>
 
 /** The jobs that are acknowledged in one transaction whose outcome has not arrived. */
 export interface PendingAcks extends ProducerEpoch {
@@ -185,13 +176,7 @@ export function isUnfinished(job: Job | undefined): job is Job & { readonly stat
  * The jobs of one key that are counted but not tracked individually: every record with that key from `offset` up to the queue's
  * `nextOffset`. See `intake.ts`.
  */
-export interface KeyBacklog {
-  readonly key: number
-  readonly offset: number
-  readonly count: number
-  /** True if the log start offset has moved past the backlog's start, so that `count` may include jobs that retention has deleted. */
-  readonly isTrimmed: boolean
-}
+export type KeyBacklog = Readonly<QueueKeyBacklog>
 
 /**
  * Lifetime counters of a queue. Every finished job is counted once, as completed, dead-lettered, expired, compacted, purged, filtered,

@@ -61,6 +61,12 @@ describe('a blocked key with more jobs than the queue tracks', () => {
     expect(QueueProgressValue.decode(value as Buffer)).toMatchObject({ startOffset: 0, nextOffset: 10, scannedOffset: 505 })
   })
 
+  it('fails a purge that must keep the newer jobs in it', () => {
+    const { state } = hotKey().played
+    expect(() => purge(state, { from: 0, upTo: 400, keepsNewer: true }, 0)).toThrow('the preview is outdated')
+    expect(purge(state, { from: 0, upTo: 505, keepsNewer: true }, 0).purged).toBe(500)
+  })
+
   it('is counted in full by a purge, and is cleared by a reset', () => {
     expect(purge(hotKey().played.state, { from: 0, upTo: 510 }, 0).purged).toBe(505)
     const { played } = hotKey()
