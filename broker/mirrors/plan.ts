@@ -29,7 +29,7 @@ export async function planMirror(link: Link): Promise<Plan> {
   return { ...plan, problems: [...new Set(plan.problems)], warnings: [...new Set(plan.warnings)] }
 }
 
-function planNames({ cluster, mirror: { settings } }: Link, plan: Plan): void {
+async function planNames({ cluster, mirror: { settings } }: Link, plan: Plan): Promise<void> {
   for (const name of cluster.topics.keys().filter(selector(settings?.topics, settings?.excludeTopics))) {
     const problem = name.startsWith('__') ? 'starts with __, which marks internal topics' : topicNameProblem(name)
     if (problem !== undefined) plan.warnings.push(`topic ${name.slice(0, 300)} is not copied: its name ${problem}`)
