@@ -1,5 +1,5 @@
 /** Converts the messages of produce, fetch and offset lookups, whose operations serve every protocol and have their own types. */
-import { fromErrorDetail, toPartitionErrorDetail } from '../../protocol/grpc/error-wire.ts'
+import { fromErrorDetail, toErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import {
   Acks,
@@ -56,7 +56,7 @@ export function encodeProduceResults(correlationId: number, results: readonly Pr
     correlationId,
     partitions: results.map((result) => ({
       ...result,
-      error: toPartitionErrorDetail(result.error),
+      error: toErrorDetail(result.error),
       invalidRecords: result.invalidRecords && bitmapOf(result.invalidRecords),
     })),
   }
@@ -117,7 +117,7 @@ export function encodeFetchRequest({ partitions, isolation, ...limits }: FetchRe
 }
 
 export function encodeFetchResults(correlationId: number, results: readonly FetchResult[], isPushed = false): FetchResponseMessage {
-  const partitions = results.map((result) => ({ ...result, error: toPartitionErrorDetail(result.error) }))
+  const partitions = results.map((result) => ({ ...result, error: toErrorDetail(result.error) }))
   return { correlationId, partitions, pushed: isPushed || undefined }
 }
 
@@ -195,7 +195,7 @@ export function encodeListOffsetsResults(results: readonly ListOffsetsResult[]):
     partitions: results.map(({ topic, partition, error, found, leaderEpoch, ...details }) => ({
       topic,
       partition,
-      error: toPartitionErrorDetail(error),
+      error: toErrorDetail(error),
       found: found !== undefined,
       offset: found?.offset ?? 0,
       timestampMs: Math.max(0, found?.timestampMs ?? 0),

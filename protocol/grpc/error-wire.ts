@@ -1,6 +1,6 @@
 /** Converts errors to and from their wire format, which is used in per-partition results and in the trailer of a failed call. */
 import { isError } from '../../runtime/identity.ts'
-import { type ErrorCode, ERRORS, isErrorCode, type Outcome, partitionLeaderOf, TidemarkError } from '../errors.ts'
+import { type ErrorCode, ERRORS, isErrorCode, type Outcome, TidemarkError } from '../errors.ts'
 import { ErrorDetail } from '../gen/tidemark/v1/errors.ts'
 
 /** The binary trailer that carries an `ErrorDetail` when a whole call fails. */
@@ -18,11 +18,6 @@ export function toErrorDetail(error: TidemarkError | undefined): ErrorDetail | u
     retryAfterMs: error.retryAfterMs ?? 0,
     leader: error.leader === undefined ? undefined : { ...error.leader },
   }
-}
-
-/** Like `toErrorDetail`, for the result of a partition. Clients up to version 0.3.0 treat any hint in it as that partition's leader. */
-export function toPartitionErrorDetail(error: TidemarkError | undefined): ErrorDetail | undefined {
-  return error && { ...toErrorDetail(error), leader: partitionLeaderOf(error) }
 }
 
 /**

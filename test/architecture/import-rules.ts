@@ -30,7 +30,6 @@ export const MODULES: Readonly<Record<string, Module>> = {
       'tinyqueue',
       'workerpool',
       'ws',
-      'zod',
       '@aws-sdk/client-s3',
       '@aws-sdk/credential-provider-node',
       '@smithy/core',

@@ -1,5 +1,5 @@
 /** Converts between the messages of `Work` and `PeekJobs` and the requests and records of a partition leader. */
-import { fromErrorDetail, toPartitionErrorDetail } from '../../../protocol/grpc/error-wire.ts'
+import { fromErrorDetail, toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import {
   JobOrder,
@@ -98,8 +98,7 @@ export function decodeWorkResponse(
 }
 
 export function encodeWorkResponse(correlationId: number, result: JobResponse | TidemarkError): WorkResponse {
-  if (TidemarkError.is(result))
-    return { correlationId, error: toPartitionErrorDetail(result), jobs: [], lost: [], waitedMs: 0, warning: '' }
+  if (TidemarkError.is(result)) return { correlationId, error: toErrorDetail(result), jobs: [], lost: [], waitedMs: 0, warning: '' }
   const { jobs, lost, blocked, cancelled, waitedMs, warning = '', isStalled } = result
   return {
     correlationId,
@@ -132,6 +131,6 @@ export function decodePeekedJobs({ error, jobs }: PeekJobsResponse): PeekedJob[]
 }
 
 export function encodePeekedJobs(jobs: readonly PeekedJob[] | TidemarkError): PeekJobsResponse {
-  if (TidemarkError.is(jobs)) return { error: toPartitionErrorDetail(jobs), jobs: [] }
+  if (TidemarkError.is(jobs)) return { error: toErrorDetail(jobs), jobs: [] }
   return { error: undefined, jobs: jobs.map((job) => ({ ...job, record: toRecordMessage(job.record) })) }
 }
