@@ -1,1 +1,0 @@
-export { decodeWorkRequest, encodePeekedJobs, encodeWorkResponse } from '../queues/operations/work-codec.ts'
