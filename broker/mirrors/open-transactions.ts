@@ -6,7 +6,7 @@ import { isPlaceholder } from '../partitions/gap-batches.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { markerAt } from './batches.ts'
 import { type CopiedRange, fetchPage } from './history-check.ts'
-import { localIdOf, nextLocalId, replaceProducerId } from './producer-id.ts'
+import { localIdOf, nextLocalId, replaceProducerId, storedIdOf } from './producer-id.ts'
 import type { FetchedPartition } from './source.ts'
 
 const NONE: ReadonlyMap<number, OpenTransaction> = new Map()
@@ -53,7 +53,7 @@ export class OpenTransactions {
   appendAsLocal(batch: Buffer, append: () => void): void {
     const sourceId = readProducerId(batch)
     const localId = isTransactionalBatch(batch) ? this.#localIdFor(sourceId) : localIdOf(sourceId)
-    if (sourceId >= 0) replaceProducerId(batch, localId)
+    if (sourceId >= 0) replaceProducerId(batch, storedIdOf(batch, localId))
     append()
     const open = this.#open.get(localId)
     if (open !== undefined && isTransactionalBatch(batch)) this.#noteProducer(open, sourceId)

@@ -1,5 +1,15 @@
 /** Maps the source's producer ids to local ones, and replaces the id of a batch without reading its records. */
-import { AT, MIRRORED_PRODUCER_ID_MIN, writeInt64 } from '../../protocol/records/batch-header.ts'
+import { DEAD_HEADERS } from '../../protocol/jobs/dead-letters.ts'
+import {
+  AT,
+  codecOf,
+  hasNodeProducerId,
+  isTransactionalBatch,
+  MIRRORED_PRODUCER_ID_MIN,
+  NODE_PRODUCER_ID_MIN,
+  readAttributes,
+  writeInt64,
+} from '../../protocol/records/batch-header.ts'
 import { crc32c } from '../../protocol/records/crc32c.ts'
 
 /** The distance between the ids that a producer can get. It is odd, so that they include every id of the range. */
@@ -8,6 +18,15 @@ const ID_STEP = 2 ** 40 + 1
 /** The id that a producer of the source gets, unless an open transaction of another producer has it. */
 export function localIdOf(sourceId: number): number {
   return MIRRORED_PRODUCER_ID_MIN + (sourceId % MIRRORED_PRODUCER_ID_MIN)
+}
+
+/**
+ * The id under which a batch of the source is stored. Records that were redriven for one group keep the mark of a node, because the other
+ * groups would process them without it. Dead letters lose it, so that a source cannot forge the letters of a local queue.
+ */
+export function storedIdOf(batch: Buffer, localId: number): number {
+  if (!hasNodeProducerId(batch) || isTransactionalBatch(batch) || codecOf(readAttributes(batch)) !== 0) return localId
+  return batch.includes(DEAD_HEADERS.group) && !batch.includes(DEAD_HEADERS.topic) ? NODE_PRODUCER_ID_MIN + localId : localId
 }
 
 /** The id to try if `localId` is taken. */

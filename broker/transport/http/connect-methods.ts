@@ -16,7 +16,7 @@ import type { Method, MethodName } from '../../records/method.ts'
 import { handleUnaryFetch } from '../grpc/services/fetch-calls.ts'
 import { decodeListOffsetsRequest, encodeListOffsetsResults } from '../../api/log-codec.ts'
 import { handleProduce } from '../grpc/services/produce-calls.ts'
-import { decodeWorkRequest, encodePeekedJobs, encodeWorkResponse } from '../../api/queue-codec.ts'
+import { decodeWorkRequest, encodePeekedJobs, encodeWorkResponse } from '../../queues/operations/work-codec.ts'
 
 /** The operations that replace those of `../../api/` over HTTP. */
 export const HTTP_METHODS: Readonly<Partial<Record<MethodName, Method<Broker, never, unknown>>>> = {
