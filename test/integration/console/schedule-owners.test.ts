@@ -1,26 +1,12 @@
 /** The console and the CLI flag schedules that are blocked or have no owner, and adopt them. */
-import { expect, it, onTestFinished } from 'vitest'
-import { NodeSecret } from '../../../broker/access/node-secret.ts'
+import { expect, it, vi } from 'vitest'
 import { openConsole } from '../../../cli/console-files.ts'
-import { NODE_PROOF_HEADER } from '../../../protocol/grpc/forwarding.ts'
-import { ControllerService, RegisterNodeRequest } from '../../../protocol/gen/tidemark/v1/controller.ts'
+import { ScheduleValue } from '../../../protocol/gen/tidemark/v1/schedule_records.ts'
 import { NO_CONTEXTS, runCli } from '../../cli/support.ts'
-import { fromPartial } from '../../support/partial-messages.ts'
-import { ADMIN, guardedNodes, PlainClient, SECRET } from '../auth/auth-support.ts'
+import { ADMIN, guardedNodes } from '../auth/auth-support.ts'
 import { clientAs } from '../auth/client-support.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { visit } from './visit.ts'
-
-/** Registers a second node with a version that does not support schedule owners. It never starts. */
-async function registerOldNode({ address, port }: TestNode): Promise<void> {
-  const client = new PlainClient(address)
-  onTestFinished(() => client.close())
-  const id = Buffer.alloc(16, 7).toString('base64url')
-  const node = { nodeId: 2, incarnationId: id, directoryId: id, host: '127.0.0.1', port, version: '0.1.0', roles: ['broker'] }
-  await client.call(ControllerService.registerNode, fromPartial(RegisterNodeRequest, node), {
-    [NODE_PROOF_HEADER]: new NodeSecret(SECRET).proof,
-  })
-}
 
 it('flags schedules that are blocked or have no owner, and adopts them', async (context) => {
   const [node] = (await guardedNodes(1)) as [TestNode]
@@ -31,9 +17,12 @@ it('flags schedules that are blocked or have no owner, and adopts them', async (
   const ann = await clientAs({ token: await admin.users.createToken('ann', 'test') }, [node])
   const options = { to: 'days', cron: '@yearly', value: 'x' }
   await ann.admin.schedules.create('orphan', options)
-  await registerOldNode(node)
-  await ann.admin.schedules.create('legacy', options)
-  await expect.poll(() => admin.cluster.removeNode(2).then(() => 'removed')).toBe('removed')
+  // Version 0.1.0 stored schedules without an owner.
+  const { encode } = ScheduleValue
+  const storing = vi.spyOn(ScheduleValue, 'encode').mockImplementation((value) => encode({ ...value, owner: undefined }))
+  await ann.admin.schedules.create('legacy', options).finally(() => storing.mockRestore())
+  await node.stop()
+  await node.start({ openConsole })
   await admin.users.delete('ann')
 
   const env = { ...NO_CONTEXTS, TIDEMARK_BOOTSTRAP: node.address, TIDEMARK_USER: ADMIN.user, TIDEMARK_PASSWORD: ADMIN.password }
