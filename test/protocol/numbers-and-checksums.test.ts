@@ -77,7 +77,7 @@ describe('CRC-32C', () => {
     const bytes = Buffer.from(Array.from({ length: 5000 }, (_, index) => (index * 31) >>> 2))
     const checksums = (): number[] => [0, 17, 0xffffffff].flatMap((seed) => [0, 3].map((start) => crc32c(bytes, start, 4999, seed)))
     const expected = checksums()
-    const native = vi.fn((await import('@node-rs/crc32')).crc32c)
+    const native = vi.fn<(bytes: Uint8Array, seed?: number) => number>((await import('@node-rs/crc32')).crc32c)
     useNativeCrc32c(native)
     try {
       expect(checksums()).toEqual(expected)

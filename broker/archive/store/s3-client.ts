@@ -1,7 +1,7 @@
 /** Sends commands through the AWS SDK. Two middlewares extend each attempt: one transfers the bodies, and one checks the response. */
 import { Readable } from 'node:stream'
 import type { $Command, S3ClientResolvedConfig, S3Client as Sdk, ServiceInputTypes, ServiceOutputTypes } from '@aws-sdk/client-s3'
-import { HttpRequest, type HttpResponse } from '@smithy/core/protocols'
+import { HttpRequest, HttpResponse } from '@smithy/core/protocols'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { invariant } from '../../../runtime/invariant.ts'
 import { untilAborted } from '../../../protocol/retry.ts'
@@ -112,7 +112,7 @@ export class S3Client {
     command.middlewareStack.add(
       (next) => async (args) => {
         received = await this.#transfer(request, args.request as HttpRequest, (sent) => next({ ...args, request: sent }))
-        return { response: { ...received.raw, body: Readable.from([received.body]) } }
+        return { response: Object.assign(new HttpResponse(received.raw), { body: Readable.from([received.body]) }) }
       },
       { step: 'deserialize', priority: 'low' },
     )
@@ -151,7 +151,8 @@ export class S3Client {
     const headers = { ...request.headers, 'accept-encoding': 'identity', ...(range !== undefined && { range }) }
     let download: Readable | undefined
     try {
-      const raw = (await send(new HttpRequest({ ...request, headers, body: upload ?? request.body }))).response as HttpResponse
+      const raw = (await send(Object.assign(HttpRequest.clone(request), { headers, body: upload ?? request.body })))
+        .response as HttpResponse
       download = raw.body as Readable
       const head = { origin, status: raw.statusCode, headers: raw.headers }
       const body = await (read !== undefined && isSuccess(head) ? read(head, download) : readBounded(download, DOCUMENT_BYTES_MAX))

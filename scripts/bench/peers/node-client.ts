@@ -31,8 +31,8 @@ export async function nodeClient(library: keyof typeof LIBRARIES, port: number):
 function clientOf(library: Library): Omit<Client, 'close'> {
   const rate = async (count: number, work: () => Promise<unknown>): Promise<number> => (count / (await timed(work))) * 1000
   return {
-    createTopic: async (topic, isDurable) => void (await library.createTopic(topic, isDurable)),
-    deleteTopic: async (topic) => void (await library.deleteTopic(topic)),
+    createTopic: (topic, isDurable) => library.createTopic(topic, isDurable).then(() => {}),
+    deleteTopic: (topic) => library.deleteTopic(topic).then(() => {}),
     produce: (topic, load) => rate(load.recordCount, () => library.produce(topic, load, valuesOf(load.recordBytes))),
     consume: (topic, { recordCount }) => rate(recordCount, () => library.consume(topic, recordCount)),
     async send(topic, count) {

@@ -184,7 +184,9 @@ describe('downloads', () => {
 
   it.each([200, 500])('stop reading an endless document with the status %d', async (status) => {
     const { store } = await storeOn((_, response) => {
-      const send = (error?: Error | null): void => void (error || response.write(Buffer.alloc(1024 ** 2, ' '), send))
+      const send = (error?: Error | null): void => {
+        if (!error) response.write(Buffer.alloc(1024 ** 2, ' '), send)
+      }
       response.writeHead(status)
       send()
     })

@@ -53,7 +53,7 @@ describe('on three nodes', () => {
     await fail(cluster, 'picked', 1)
     await confirm(page, 'Drop', 'picked')
     await page.getByText('1 of 2 dropped.').waitFor()
-    expect((await lettersOf(cluster.tm, queue)).map(({ origin }) => origin.offset).sort()).toEqual([2n, 3n, 4n])
+    expect((await lettersOf(cluster.tm, queue)).map(({ origin }) => origin.offset).sort((a, b) => Number(a - b))).toEqual([2n, 3n, 4n])
   })
 
   it('searches, selects and drops letters with many reasons, and then reports no problem', async (context) => {

@@ -67,7 +67,7 @@ export class Driver {
     for (const sample of this.#tableSamplers) sample()
     for (const { life, isUp } of this.#cluster.nodes) {
       const broker = isUp ? life?.inside?.broker() : undefined
-      for (const { message } of broker ? await featureWarnings(FULL_ACCESS, broker) : []) this.outcome.healthWarnings.add(message)
+      for (const { message } of broker ? featureWarnings(FULL_ACCESS, broker) : []) this.outcome.healthWarnings.add(message)
     }
     const routes = await this.#tm.admin.routes.list().catch(() => [])
     for (const description of routes.filter(({ partitions }) => partitions.length > 0)) {
