@@ -10,13 +10,11 @@ import { invalidRequest } from '../../limits/request-checks.ts'
 import { PATH_PREFIX } from '../grpc/codecs.ts'
 import { stillStarting } from '../grpc/status.ts'
 import { handleSqs } from '../sqs/api.ts'
-import { handleCall } from './connect-calls.ts'
 import { Console } from './console.ts'
 import { deferEvents, wantsEvents } from './event-stream.ts'
 import { accessOf, checkForwarding, contextOf, type Exchange, isRegistryRequest, pathOf, replyError, replyJson } from './exchange.ts'
 import type { HttpNode } from './http-node.ts'
 import { forwardToNode } from './node-gateway.ts'
-import { openApi } from './openapi.ts'
 import { handleOrigin } from './origins.ts'
 import { type BodyExchange, BodyMemory, contentType, RequestBody } from './request-body.ts'
 import type { Route } from './route.ts'
@@ -66,7 +64,9 @@ export class Api {
     if (await handleOrigin(exchange, broker)) return
     const { request } = exchange
     const path = pathOf(request)
-    if (path === '/openapi.json' && request.method === 'GET') return replyJson(exchange, 200, openApi(broker.status.version))
+    // This and the gRPC methods are loaded on first use, because they need all of `@bufbuild/protobuf`, which is slow to load.
+    if (path === '/openapi.json' && request.method === 'GET')
+      return replyJson(exchange, 200, (await import('./openapi.ts')).openApi(broker.status.version))
     const [, nodeId, forwardedPath] = NODE_PREFIX.exec(request.url ?? '') ?? []
     if (forwardedPath !== undefined) return forwardToNode(exchange, broker, this.#node.tls, Number(nodeId), forwardedPath)
     const body = new RequestBody(request, this.#bodyMemoryOf(broker))
@@ -79,7 +79,7 @@ export class Api {
 
   async #handleLocally(exchange: BodyExchange, broker: Broker, path: string): Promise<void> {
     const { request } = exchange
-    if (path.startsWith(PATH_PREFIX) && request.method === 'POST') return handleCall(exchange, broker)
+    if (path.startsWith(PATH_PREFIX) && request.method === 'POST') return (await import('./connect-calls.ts')).handleCall(exchange, broker)
     if (isRegistryRequest(request)) return handleRegistry(exchange, broker)
     if (await this.#handleConsole(exchange, broker)) return
     const { route, name } = routeOf(request.method, path)

@@ -2,6 +2,7 @@
 import { reflect } from '../../../broker/transport/grpc/services/reflection-service.ts'
 import { DESCRIPTORS } from '../../../protocol/gen/descriptors.ts'
 import { ServerReflectionRequest, ServerReflectionResponse } from '../../../protocol/gen/grpc/reflection/v1/reflection.ts'
+import { ApiDescriptors } from '../../../protocol/grpc/api-descriptors.ts'
 import { messageOf, sampleMessage, sampleMessages, type Vocabulary } from '../messages.ts'
 import { isProtobufError, isTypedError, type Target } from '../target.ts'
 
@@ -22,7 +23,7 @@ const WORDS: Vocabulary = {
 }
 
 // The first request parses the descriptors, which must not count as the memory of an input.
-reflect({ host: '', messageRequest: undefined })
+reflect(new ApiDescriptors(), { host: '', messageRequest: undefined })
 
 export const reflectionTargets: readonly Target[] = [
   {
@@ -34,6 +35,6 @@ export const reflectionTargets: readonly Target[] = [
     outputBytesMax: DESCRIPTORS.length,
     weight: 0.3,
     isTyped: (error) => isTypedError(error) || isProtobufError(error),
-    run: (input) => void ServerReflectionResponse.encode(reflect(ServerReflectionRequest.decode(input))).finish(),
+    run: (input) => void ServerReflectionResponse.encode(reflect(new ApiDescriptors(), ServerReflectionRequest.decode(input))).finish(),
   },
 ]

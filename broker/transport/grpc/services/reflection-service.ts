@@ -9,8 +9,9 @@ import {
   ServerReflectionService,
 } from '../../../../protocol/gen/grpc/reflection/v1/reflection.ts'
 import { DEFINITIONS } from '../../../../protocol/gen/definitions.ts'
-import { ApiDescriptors } from '../../../../protocol/grpc/api-descriptors.ts'
+import type { ApiDescriptors } from '../../../../protocol/grpc/api-descriptors.ts'
 import { decodable, isForNodes } from '../requests.ts'
+import { statusOf } from '../status.ts'
 
 /** Older tools support only `v1alpha`. Both versions use the same messages. */
 const VERSIONS = ['v1', 'v1alpha']
@@ -31,17 +32,20 @@ export function addReflection(server: Pick<grpc.Server, 'addService'>): void {
 }
 
 function serve(call: grpc.ServerDuplexStream<Request, Response>): void {
-  call.on('data', (request: Request) => call.write(reflect(request)))
-  call.on('end', () => call.end())
   call.on('error', () => {})
+  // Reading the descriptors needs all of `@bufbuild/protobuf`, which is slow to load.
+  import('../../../../protocol/grpc/api-descriptors.ts').then(
+    ({ ApiDescriptors }) =>
+      call.on('data', (request: Request) => call.write(reflect(new ApiDescriptors(), request))).on('end', () => call.end()),
+    (error: unknown) => call.emit('error', statusOf(error)),
+  )
 }
 
-export function reflect(request: Request): Response {
-  return { validHost: request.host, originalRequest: request, messageResponse: responseTo(request.messageRequest) }
+export function reflect(descriptors: ApiDescriptors, request: Request): Response {
+  return { validHost: request.host, originalRequest: request, messageResponse: responseTo(descriptors, request.messageRequest) }
 }
 
-function responseTo(query: Request['messageRequest']): MessageResponse {
-  const descriptors = new ApiDescriptors()
+function responseTo(descriptors: ApiDescriptors, query: Request['messageRequest']): MessageResponse {
   switch (query?.$case) {
     case 'listServices': {
       const service = descriptors.services.filter((name) => !HIDDEN.has(name)).map((name) => ({ name }))
