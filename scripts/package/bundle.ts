@@ -58,6 +58,8 @@ export async function bundle({ entries, renamed, directory, plugins, groups }: B
     format: 'cjs',
     strict: true,
     comments: false,
+    // One character beyond Latin-1 makes V8 keep a whole file in two bytes per character.
+    minify: { compress: false, mangle: false, codegen: { removeWhitespace: false, asciiOnly: true } },
     minifyInternalExports: true,
     dynamicImportInCjs: false,
     entryFileNames: '[name].cjs',
