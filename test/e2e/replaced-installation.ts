@@ -47,10 +47,10 @@ export async function checkReplacedInstallation(node: string, installed: string,
   for (const compression of COMPRESSIONS) await tm.producer({ compression }).send('jobs', { value: 'job'.repeat(500) })
   const stop = new AbortController()
   await queue.work(() => stop.abort(), { signal: stop.signal })
-  for (const path of ['topics/jobs/records', 'healthz', 'openapi.json']) expect(await get(ports[0], path), path).toMatch(/^200/)
+  for (const path of ['topics/jobs/records', 'healthz']) expect(await get(ports[0], path), path).toMatch(/^200/)
   expect(await get(ports[1], '')).toMatch(/^200/)
 
-  expect(await get(ports[0], '')).toMatch(RESTART)
+  for (const path of ['', 'openapi.json']) expect(await get(ports[0], path), path).toMatch(RESTART)
   // The second node's schema thread is running, but has not loaded this format. Both nodes retry until the request's deadline.
   const refused = [register(ports[0], 'orders', avro), register(ports[1], 'events', { schemaType: 'JSON', schema: '{}' })]
   for (const response of await Promise.all(refused)) expect(response).toMatch(RESTART)
