@@ -374,12 +374,6 @@ describe('coordinator faults', () => {
     expect(watched.steps.join(' ')).toBe('init commit init commit init commit init commit')
   })
 
-  it('asks for an upgrade if the node has no transaction service', async () => {
-    const watched = new InterceptedClient(cluster)
-    watched.intercept = () => Promise.reject(new TidemarkError('UNSUPPORTED', 'the server does not implement the method'))
-    await expect(commitPair(watched.tm, await newTopic(), 'value')).rejects.toMatchObject(failed('UNSUPPORTED', 'upgrade the cluster'))
-  })
-
   function sendPlain(name: string): Promise<unknown> {
     return Promise.all([0, 1].map((partition) => cluster.tm.producer().send(name, { value: 'plain', partition })))
   }

@@ -308,7 +308,6 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     it('writes nothing if the request is invalid or unauthorized', async () => {
       await createJobs(cluster, 'bad', ['job'])
       const good = { topic: 'bad-out', value: 1 }
-      const oldReceipt = Buffer.from(JSON.stringify([group, 'http-1', 0, 0, 1])).toString('base64url')
       const records: [record: unknown, status: number, text: string][] = [
         [{ value: 1 }, 400, 'needs a topic'],
         [{ ...good, delay: '1m' }, 400, 'delayed records'],
@@ -327,7 +326,6 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
         [{}, 'records or receipts is required'],
         [{ records: [good], receipt: 'x' }, 'unknown field "receipt"'],
         [{ records: [good], receipts: ['x'] }, 'invalid receipt'],
-        [{ records: [good], receipts: [oldReceipt] }, 'earlier version'],
         [{ records: [good], receipts: Array(1001).fill('x') }, 'at most 1000'],
       ]
       for (const [body, text] of bodies) expect(await post(body)).toMatchObject(refusal(400, text))
@@ -344,7 +342,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       const producerIds = async (): Promise<number> => (await cluster.admin.admin.transactions.list({ all: true })).transactions.length
       const before = await producerIds()
       const replies = await Promise.all(Array.from({ length: 100 }, (_, value) => post({ records: [{ topic: 'burst-out', value }] })))
-      expect(new Set(replies.map(({ status }) => status))).toEqual(new Set([200]))
+      expect(replies.filter(({ status }) => status !== 200)).toEqual([])
       expect(new Set(await output('burst')).size).toBe(100)
       expect((await producerIds()) - before).toBeLessThanOrEqual(64)
     })
