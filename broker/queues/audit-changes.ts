@@ -66,6 +66,8 @@ export const QUEUE_RESET: ChangeDescriber<ResetQueueRequest, unknown> = {
     const change = { action: 'reset-queue', type: 'group', name: group } as const
     if (target.$case === 'filter')
       return { ...change, details: `of ${topic}: ${target.value.conditions.length === 0 ? 'no filter' : 'new filter'}, position unchanged` }
+    if (target.$case === 'positions')
+      return { ...change, details: `of ${topic} to ${target.value.partitions.map((one) => `${one.partition}@${one.offset}`).join(', ')}` }
     const where = partitions.length === 0 ? '' : `, partitions ${partitions.join(', ')}`
     const position =
       typeof target.value === 'boolean' ? target.$case : `${target.$case === 'offset' ? 'offset' : 'timestamp'} ${target.value}`

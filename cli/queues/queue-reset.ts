@@ -7,6 +7,7 @@ import { collect, plural, wholeNumber } from '../terminal/arguments.ts'
 import { parseOffsetRange } from '../records/consume-offset.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { note, printRows } from '../terminal/output.ts'
+import { isPrompted } from '../terminal/previewed.ts'
 import { confirm } from '../terminal/prompt.ts'
 import { describeOrNote } from './missing-queue.ts'
 
@@ -57,7 +58,9 @@ async function reset(topic: string, { group, to, partition, dryRun = false }: Re
     if (!dryRun) {
       const effect = target === 'latest' ? '' : letterEffect(name)
       await confirm(`Reset ${plural(positions.length, 'partition')} of ${topic} for group ${group} to ${to}${effect}`, options)
-      positions = await admin.queues.reset(name, target, partitions)
+      // Jobs that were added during the prompt stay. The start of a log cannot move back, so it needs no such bound.
+      const isBound = isPrompted(options) && target !== 'earliest'
+      positions = await (isBound ? admin.queues.reset(name, { positions }) : admin.queues.reset(name, target, partitions))
     }
     await printRows(positions, options.output)
     if (dryRun) note('nothing was changed (--dry-run)')

@@ -4,10 +4,11 @@ import type { Rule, RuleFilter, RuleResource } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { formatRule, nameOf } from '../../client/admin/acl-text.ts'
 import { operationOf, operationsOf, resourcesOf, type RuleFlags, rulesOf } from './acl-rules.ts'
-import { collect } from '../terminal/arguments.ts'
+import { collect, plural } from '../terminal/arguments.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
 import { note, printOne, printRows, type Row } from '../terminal/output.ts'
+import { isPrompted } from '../terminal/previewed.ts'
 import { confirm } from '../terminal/prompt.ts'
 
 /** Principals that have no credentials by design: the wildcard and unauthenticated clients. */
@@ -78,10 +79,14 @@ async function grant(user: string, flags: RuleFlags, options: GlobalOptions): Pr
  */
 async function revoke(user: string, flags: RuleFlags, options: GlobalOptions): Promise<void> {
   const filters = filtersOf(user, flags)
-  if (resourcesOf(flags).length + operationsOf(flags).length === 0)
-    await confirm(`Remove all ${flags.deny ? 'deny' : 'allow'} rules of ${user}`, options)
+  const isAll = resourcesOf(flags).length + operationsOf(flags).length === 0
+  const kind = flags.deny ? 'deny' : 'allow'
+  if (isAll && !isPrompted(options)) await confirm(`Remove all ${kind} rules of ${user}`, options)
   await withClient(options, async ({ admin }) => {
-    const removed = await admin.rules.remove(filters)
+    const shown = isAll && isPrompted(options) ? await admin.rules.list(filters[0]) : undefined
+    for (const rule of shown ?? []) note(formatRule(rule))
+    if (shown !== undefined && shown.length > 0) await confirm(`Remove ${plural(shown.length, `${kind} rule`)} of ${user}`, options)
+    const removed = shown?.length === 0 ? [] : await admin.rules.remove(shown ?? filters)
     for (const rule of removed) note(`removed: ${formatRule(rule)}`)
     if (removed.length === 0) note('no matching ACL found; `tidemark acl list` shows all ACLs')
   })

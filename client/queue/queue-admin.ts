@@ -4,11 +4,17 @@ import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/records/filter.ts'
 import { DescribeJobsRequest } from '../../protocol/gen/tidemark/v1/jobs.ts'
-import { type PeekedJob as WirePeeked, type ResetQueueRequest, WorkRequest } from '../../protocol/gen/tidemark/v1/queues.ts'
+import {
+  type PeekedJob as WirePeeked,
+  type QueuePosition,
+  type ResetQueueRequest,
+  WorkRequest,
+} from '../../protocol/gen/tidemark/v1/queues.ts'
 import { fromRecordMessage } from '../../protocol/records/record-message.ts'
 import { parseTime, type Time } from '../../protocol/text/times.ts'
 import { allOf } from '../../runtime/concurrently.ts'
 import { Attempts, change } from '../admin/changes.ts'
+import { checkObjects } from '../arguments.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { StoredMessage } from '../consumer/messages.ts'
 import { checkCall, checkKnown, type KnownOptions } from '../known-options.ts'
@@ -93,8 +99,13 @@ export interface PeekedJob extends Message<Buffer, Buffer>, Pick<JobStatus, 'nex
   readonly reason: string
 }
 
-/** Where `reset` restarts a queue. `at`: the first record written at or after that time. */
-export type QueueResetTarget = 'earliest' | 'latest' | { readonly at: Time } | { readonly offset: bigint | number }
+/** Where `reset` restarts a queue. `at`: the first record written at or after that time. `positions`: such as the result of a dry run. */
+export type QueueResetTarget =
+  | 'earliest'
+  | 'latest'
+  | { readonly at: Time }
+  | { readonly offset: bigint | number }
+  | { readonly positions: readonly { readonly partition: number; readonly offset: bigint | number }[] }
 
 /** The options of `reset`. */
 export interface QueueResetOptions {
@@ -259,8 +270,22 @@ function targetOf(target: QueueResetTarget, nowMs: number): ResetQueueRequest['t
   if (target === 'earliest' || target === 'latest') return { $case: target, value: true }
   const isObject = typeof target === 'object' && target !== null
   if (isObject && 'at' in target) return { $case: 'timestampMs', value: parseTime(target.at, nowMs) }
-  const offset = isObject ? exactInteger(target.offset) : Number.NaN
-  if (Number.isSafeInteger(offset) && offset >= 0) return { $case: 'offset', value: offset }
+  if (isObject && 'positions' in target) {
+    checkObjects(target.positions, '`positions`')
+    return { $case: 'positions', value: { partitions: target.positions.map(positionOf) } }
+  }
+  return { $case: 'offset', value: offsetOf(isObject ? target.offset : Number.NaN) }
+}
+
+function positionOf({ partition, offset }: { readonly partition: number; readonly offset: bigint | number }): QueuePosition {
+  // A missing number would be sent as 0.
+  if (!Number.isInteger(partition)) throw new TidemarkError('USAGE', 'each of the `positions` needs a partition')
+  return { partition, offset: offsetOf(offset) }
+}
+
+function offsetOf(given: bigint | number): number {
+  const offset = exactInteger(given)
+  if (Number.isSafeInteger(offset) && offset >= 0) return offset
   throw new TidemarkError('USAGE', "the target of a reset must be 'earliest', 'latest', { at } or { offset } with an offset of 0 or more")
 }
 

@@ -684,6 +684,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.ResetQueueRequest.timestamp_ms": "The first record whose timestamp is at least this, in milliseconds since 1970, or the end of the log if there is none.",
  "tidemark.v1.ResetQueueRequest.offset": "The offset to restart at, which must be within the log.",
  "tidemark.v1.ResetQueueRequest.filter": "Keeps the position and the totals, and replaces the filter of the whole queue. Fails while the queue has workers.",
+ "tidemark.v1.ResetQueueRequest.positions": "An offset for each partition, such as the response of a dry run. `partitions` must be empty.",
  "tidemark.v1.ResetQueueRequest.dry_run": "Return the offsets without changing the queue.",
  "tidemark.v1.ResetQueueResponse": "The new positions.",
  "tidemark.v1.QueuePosition": "Where a queue restarts in one partition.",

@@ -70,10 +70,8 @@ export async function resetQueue(
     await setFilter(context, broker, request, request.target.value.conditions)
     return { partitions: [] }
   }
-  const target = offsetTargetOf(request.target)
   const found = await findQueue(context, broker, request, permissionsOf(request))
-  const partitions = request.partitions.length === 0 ? [...Array(partitionCountOf(broker, topic)).keys()] : [...new Set(request.partitions)]
-  const targets = partitions.map((partition) => ({ partition, target }))
+  const targets = Array.from(targetsOf(broker, request), ([partition, target]) => ({ partition, target }))
   const positions = (await resolveTargets(context, broker, topic, targets)).map((position) => {
     if (TidemarkError.is(position)) throw position
     return position
@@ -82,11 +80,22 @@ export async function resetQueue(
   return { partitions: positions }
 }
 
-function offsetTargetOf(target: Exclude<Sent<ResetQueueRequest>['target'], { readonly $case: 'filter' }>): OffsetTarget {
+/** The target of each selected partition. */
+function targetsOf(broker: ResetQueuesDeps, { topic, partitions, target }: Sent<ResetQueueRequest>): Map<number, OffsetTarget> {
+  if (target?.$case === 'positions') {
+    if (partitions.length > 0) throw invalidRequest('positions cannot be combined with partitions')
+    return new Map(target.value.partitions.map(({ partition, offset }) => [partition, { kind: 'offset', offset }]))
+  }
+  const common = offsetTargetOf(target)
+  const selected = partitions.length === 0 ? [...Array(partitionCountOf(broker, topic)).keys()] : partitions
+  return new Map(selected.map((partition) => [partition, common]))
+}
+
+function offsetTargetOf(target: Sent<ResetQueueRequest>['target']): OffsetTarget {
   if (target?.$case === 'offset') return { kind: 'offset', offset: target.value }
   if (target?.$case === 'timestampMs') return { kind: 'timestamp', timestampMs: target.value }
   if (target?.value === true) return { kind: target.$case }
-  throw invalidRequest('a reset needs a target: earliest, latest, timestamp_ms or offset')
+  throw invalidRequest('a reset needs a target: earliest, latest, timestamp_ms, offset or positions')
 }
 
 export async function resetPartitions(

@@ -195,6 +195,20 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     }
   })
 
+  it('a reset to the positions of a dry run keeps the jobs that were added since', async () => {
+    const queue = { topic: 'planned', group: 'planned' }
+    const { queues } = cluster.tm.admin
+    await cluster.createTopic(queue.topic, { partitions: 2 })
+    await Promise.all([send(queue.topic, ['a', 'b'], 0), send(queue.topic, ['c'], 1)])
+    const positions = await queues.reset(queue, 'latest', { dryRun: true })
+    await send(queue.topic, ['d'], 1)
+    await expect(queues.reset(queue, { positions }, { partitions: [0] })).rejects.toMatchObject({ code: 'INVALID_REQUEST' })
+    await expect(queues.reset(queue, { positions: [{ offset: 0 }] } as never)).rejects.toMatchObject({ code: 'USAGE' })
+    expect(await queues.reset(queue, { positions: [] })).toEqual([])
+    expect(await queues.reset(queue, { positions })).toEqual(positions)
+    expect(await queues.describe(queue)).toMatchObject([{ ready: 0 }, { ready: 1 }])
+  })
+
   it('a queue can be deleted once it has no workers, and its group then starts over', async () => {
     const queue = await create('deleted', ['a'])
     const { queues } = cluster.tm.admin

@@ -454,6 +454,9 @@ export interface ResetQueueRequest {
     | //
     /** Keeps the position and the totals, and replaces the filter of the whole queue. Fails while the queue has workers. */
     { $case: "filter"; value: QueueFilter }
+    | //
+    /** An offset for each partition, such as the response of a dry run. `partitions` must be empty. */
+    { $case: "positions"; value: ResetQueueResponse }
     | undefined;
   /** Return the offsets without changing the queue. */
   dryRun: boolean;
@@ -2825,6 +2828,9 @@ export const ResetQueueRequest: MessageFns<ResetQueueRequest> = {
       case "filter":
         QueueFilter.encode(message.target.value, writer.uint32(74).fork()).join();
         break;
+      case "positions":
+        ResetQueueResponse.encode(message.target.value, writer.uint32(82).fork()).join();
+        break;
     }
     if (message.dryRun !== false) {
       writer.uint32(64).bool(message.dryRun);
@@ -2917,6 +2923,14 @@ export const ResetQueueRequest: MessageFns<ResetQueueRequest> = {
             }
 
             message.target = { $case: "filter", value: QueueFilter.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.target = { $case: "positions", value: ResetQueueResponse.decode(reader, reader.uint32()) };
             continue;
           }
           case 8: {
