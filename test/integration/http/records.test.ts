@@ -238,7 +238,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await createTopic(cluster, 'queries')
     const wrong: [path: string, status: number, message: string][] = [
       ['/topics/none/records', 404, 'none'],
-      ['/topics/queries/records?form=1', 400, 'expected one of partition, from, limit, wait'],
+      ['/topics/queries/records?form=1', 400, 'expected one of from, partition, limit, wait'],
       ['/topics/queries/records?from=yesterday', 400, 'earliest, latest'],
       ['/topics/queries/records?from=99', 400, '99'],
       ['/topics/queries/records?partition=4', 404, 'only 0 to 0'],
