@@ -45,7 +45,13 @@ export interface Schedule extends ScheduleDefinition {
 }
 
 export type ScheduleChange =
-  | { readonly kind: 'create'; readonly name: string; readonly definition: ScheduleDefinition; readonly replace?: boolean }
+  | {
+      readonly kind: 'create'
+      readonly name: string
+      readonly definition: ScheduleDefinition
+      readonly replace?: boolean
+      readonly isPaused?: boolean
+    }
   | { readonly kind: 'pause' | 'resume' | 'delete' | 'adopt'; readonly name: string }
   | { readonly kind: 'run-now'; readonly name: string; readonly changeId: number }
 
@@ -72,7 +78,7 @@ export function afterChange(
 ): ScheduleStep | undefined {
   if (change.kind === 'create' && change.replace === true && current !== undefined)
     return replaced(current, change.definition, nowMs, nextRun, caller)
-  if (change.kind === 'create') return created(current, change.definition, nowMs, nextRun, caller)
+  if (change.kind === 'create') return created(current, change, nowMs, nextRun, caller)
   if (current === undefined)
     throw new TidemarkError('UNKNOWN_SCHEDULE', `no schedule named ${JSON.stringify(change.name)}`, { outcome: 'failed' })
   switch (change.kind) {
@@ -153,7 +159,7 @@ function replaced(
 
 function created(
   current: Schedule | undefined,
-  definition: ScheduleDefinition,
+  { definition, isPaused = false }: Extract<ScheduleChange, { readonly kind: 'create' }>,
   nowMs: number,
   nextRun: NextRun,
   caller: ScheduleOwner | undefined,
@@ -162,7 +168,8 @@ function created(
   // ambiguous schedule that already exists.
   if (current === undefined) checkUnambiguous(definition)
   const nextMs = firstRun(definition, nowMs, nextRun)
-  if (current === undefined) return { schedule: { ...definition, isPaused: false, nextMs, lastMs: undefined, changeId: 0, owner: caller } }
+  if (current === undefined)
+    return { schedule: { ...definition, isPaused, nextMs: isPaused ? undefined : nextMs, lastMs: undefined, changeId: 0, owner: caller } }
   const { isPaused: _paused, nextMs: _next, lastMs: _last, changeId: _change, owner: _owner, ...currentDefinition } = current
   // Creating an identical schedule again makes the caller its owner, unless it belongs to another user. An application that creates its
   // schedules at startup thereby switches them to its current credential.

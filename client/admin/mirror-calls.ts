@@ -41,12 +41,17 @@ const KNOWN: KnownOptions<UpdateMirrorOptions> = {
   signal: true,
 }
 
-export async function createMirror(client: ClusterClient, name: string, options: CreateMirrorOptions): Promise<MirrorPlan> {
+export async function createMirror(
+  client: ClusterClient,
+  name: string,
+  options: CreateMirrorOptions,
+  paused?: boolean,
+): Promise<MirrorPlan> {
   checkKnown(options, { ...KNOWN, dryRun: true }, 'a mirror')
   const { from, dryRun = false, signal } = options
   if (from === undefined) throw new TidemarkError('USAGE', `mirror ${name} needs the option from`)
   checkTypes('boolean', { dryRun })
-  return longChange(client, 'createMirror', { name, settings: settingsOf(options), dryRun }, new Attempts({ signal }))
+  return longChange(client, 'createMirror', { name, settings: settingsOf(options), dryRun, paused }, new Attempts({ signal }))
 }
 
 export async function updateMirror(client: ClusterClient, name: string, options: UpdateMirrorOptions): Promise<void> {

@@ -36,7 +36,7 @@ export async function createMirror(
   broker: MirrorDeps,
   request: CreateMirrorRequest,
 ): Promise<CreateMirrorResponse> {
-  const { name, dryRun, settings = {} } = request
+  const { name, dryRun, paused = false, settings = {} } = request
   await beginChange(context, broker)
   if (!/^\w[\w.-]{0,99}$/.test(name))
     throw invalidRequest('the name of a mirror must have 1 to 100 letters, digits, dots, hyphens or underscores')
@@ -45,7 +45,7 @@ export async function createMirror(
   if (existing !== undefined && !isDeepStrictEqual(givenIn(existing.settings), givenIn(settings)))
     throw invalidRequest(`mirror ${name} already exists with different settings`, 'MIRROR_ALREADY_EXISTS')
   if (existing !== undefined && !dryRun) return { created: false, topics: [], groups: [], usersToCreate: [], problems: [], warnings: [] }
-  const state = { sourceClusterId: '', paused: false, promoted: false, promotedTopics: [], accessKeys: [] }
+  const state = { sourceClusterId: '', paused, promoted: false, promotedTopics: [], accessKeys: [] }
   const draft = existing ?? { name, mirrorId: broker.runtime.random.bytes(8).toString('hex'), settings, ...ownerOf(context), ...state }
   return withLink(broker, draft, async (link) => {
     const { clusterId } = link.cluster

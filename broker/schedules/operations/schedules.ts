@@ -39,7 +39,8 @@ export async function createSchedule(
   const { schedule, replace } = request
   if (schedule === undefined) throw invalidRequest('the request has no schedule field')
   const definition = await validated(context, broker, definitionOf(schedule))
-  return broker.schedules.change(context, { kind: 'create', name: schedule.name, definition, replace }, 'Schedules/CreateSchedule', request)
+  const change = { kind: 'create', name: schedule.name, definition, replace, isPaused: schedule.paused } as const
+  return broker.schedules.change(context, change, 'Schedules/CreateSchedule', request)
 }
 
 export async function changeSchedule(

@@ -4,6 +4,7 @@ import type { MirrorSettings } from '../../../protocol/gen/tidemark/v1/mirror_ty
 import type { MirrorDescription } from '../../../protocol/gen/tidemark/v1/mirrors.ts'
 import { longCall } from '../long-calls.ts'
 import { MirrorAdmin } from '../mirror-admin.ts'
+import { createMirror } from '../mirror-calls.ts'
 import { type DesiredMirror, MIRROR_DEFAULTS, visibleSettings } from './mirror-specs.ts'
 import { difference, isDenial, ownerWarning, pausedDifference, type Planner, type Stage, type Step } from './planner.ts'
 import type { PlannedChange } from './types.ts'
@@ -50,7 +51,7 @@ async function stepsOf(planner: Planner, desired: DesiredMirror, current: Mirror
   if ((settings.retentionMs ?? Number.NaN) < (before?.retentionMs ?? 0)) warnings.push('can delete records that the source no longer has')
   const [admin, { call }, { from: _from, ...local }] = [new MirrorAdmin(planner.client), planner, options]
   const run = async (): Promise<void> => {
-    if (current === undefined) await admin.create(name, { ...options, ...call })
+    if (current === undefined) await createMirror(planner.client, name, { ...options, ...call }, paused)
     // An update without `from` also works while the source is down.
     else if (changed.length > 0) await admin.update(name, { ...(reconnecting.length > 0 ? options : local), ...call })
     if (pausing.length > 0) await (paused ? admin.pause(name, call) : admin.resume(name, call))

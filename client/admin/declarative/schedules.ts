@@ -42,7 +42,7 @@ async function stepOf(planner: Planner, desired: DesiredSchedule, current: Sched
   const warnings = owner ? [ownerWarning(owner)] : []
   const { topic, cron, zone, partition } = after
   const record = toRecordMessage(after)
-  const schedule = { name, topic, cron, zone, partition, record, paused: false, owner: '', blocked: '', recordHidden: false }
+  const schedule = { name, topic, cron, zone, partition, record, paused: paused === true, owner: '', blocked: '', recordHidden: false }
   const admin = new ScheduleAdmin(client)
   return {
     changes: [{ action: current ? 'update' : 'create', kind: 'schedule', name, fields: [...changed, ...pausing], warnings }],

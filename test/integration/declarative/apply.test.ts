@@ -1,5 +1,6 @@
 import { beforeAll, describe, expect, it, vi } from 'vitest'
 import { RouteAdmin } from '../../../client/admin/route-admin.ts'
+import { ScheduleAdmin } from '../../../client/admin/schedule-admin.ts'
 import { PushAdmin } from '../../../client/admin/webhook-admin.ts'
 import { type Configuration, json, topic } from '../../../client/index.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
@@ -36,15 +37,18 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect((await admin.diff(equivalent)).changes).toEqual([])
   })
 
-  it('a webhook or route with `paused: true` is paused from its creation on', async () => {
+  it('a webhook, route or schedule with `paused: true` is paused from its creation on', async () => {
     const { admin } = cluster.tm
     using _lostRoutePause = vi.spyOn(RouteAdmin.prototype, 'pause').mockResolvedValue()
+    using _lostSchedulePause = vi.spyOn(ScheduleAdmin.prototype, 'pause').mockResolvedValue()
     using _lostWebhookPause = vi.spyOn(PushAdmin.prototype, 'pause').mockResolvedValue()
     await admin.apply({
       topics: { 'held-in': {}, 'held-out': {} },
       webhooks: { 'held-hook': { topic: 'held-in', url: URL, paused: true } },
       routes: { 'held-route': { from: 'held-in', to: 'held-out', paused: true } },
+      schedules: { 'held-run': { cron: '* * * * *', to: 'held-in', value: 'run', paused: true } },
     })
+    expect(await admin.schedules.list()).toContainEqual(expect.objectContaining({ name: 'held-run', paused: true }))
     expect([await admin.push.describe('held-hook'), await admin.routes.describe('held-route')]).toMatchObject([
       { paused: true },
       { state: 'paused' },

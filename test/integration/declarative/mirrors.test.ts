@@ -1,6 +1,7 @@
 /** Mirrors in `diff`, `apply` and `export`. */
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { resolveReferences } from '../../../cli/declarative/secret-references.ts'
+import { MirrorAdmin } from '../../../client/admin/mirror-admin.ts'
 import type { Configuration } from '../../../client/index.ts'
 import { ADMIN } from '../auth/auth-support.ts'
 import { mirrorPair, sourceOf } from '../mirrors/support.ts'
@@ -40,6 +41,18 @@ describe('with a secured source', () => {
     expect(await admin.apply(configuration)).toEqual([])
     const { topics = {}, mirrors } = (await admin.export()).configuration
     expect([Object.keys(topics), mirrors]).toEqual([['copy', name], undefined])
+  })
+
+  it.each(TOPOLOGIES)('a mirror with `paused: true` is paused from its creation on, on $name', async ({ deploy }) => {
+    const target = await deploy()
+    const { admin } = target.tm
+    const { name } = await mirrorPair(source(), target, `held-${target.nodes.length}`)
+    await source().admin.producer().send(name, { value: 'a', partition: 0 })
+    using _lostPause = vi.spyOn(MirrorAdmin.prototype, 'pause').mockResolvedValue()
+    await admin.apply({ mirrors: { held: { from: sourceOf(source()), topics: name, paused: true } } })
+    expect(await admin.mirrors.describe('held')).toMatchObject({ state: 'paused' })
+    await admin.mirrors.resume('held')
+    await expect.poll(async () => (await admin.offsets(name))[0], { timeout: 30_000 }).toMatchObject({ highWatermark: 1n })
   })
 })
 

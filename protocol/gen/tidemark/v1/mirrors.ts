@@ -33,6 +33,8 @@ export interface CreateMirrorRequest {
     | undefined;
   /** Returns the plan and changes nothing. */
   dryRun: boolean;
+  /** Creates the mirror paused. Ignored if the mirror exists. */
+  paused?: boolean | undefined;
 }
 
 /** What a new mirror copies. */
@@ -312,7 +314,7 @@ export const DeleteMirrorRequest: MessageFns<DeleteMirrorRequest> = {
 };
 
 function createBaseCreateMirrorRequest(): CreateMirrorRequest {
-  return { name: "", settings: undefined, dryRun: false };
+  return { name: "", settings: undefined, dryRun: false, paused: undefined };
 }
 
 export const CreateMirrorRequest: MessageFns<CreateMirrorRequest> = {
@@ -325,6 +327,9 @@ export const CreateMirrorRequest: MessageFns<CreateMirrorRequest> = {
     }
     if (message.dryRun !== false) {
       writer.uint32(24).bool(message.dryRun);
+    }
+    if (message.paused !== undefined) {
+      writer.uint32(32).bool(message.paused);
     }
     return writer;
   },
@@ -364,6 +369,14 @@ export const CreateMirrorRequest: MessageFns<CreateMirrorRequest> = {
             }
 
             message.dryRun = reader.bool();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.paused = reader.bool();
             continue;
           }
         }

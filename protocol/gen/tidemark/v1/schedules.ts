@@ -231,7 +231,7 @@ export interface Schedule {
 
 /** The schedule to create. */
 export interface CreateScheduleRequest {
-  /** The new schedule. Its `paused` field and all later fields are ignored. The caller becomes the owner. */
+  /** The new schedule. The fields after `paused` are ignored, and so is `paused` if the schedule exists. The caller becomes the owner. */
   schedule:
     | Schedule
     | undefined;
