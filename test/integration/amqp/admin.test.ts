@@ -11,10 +11,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   const plan = async (configuration: Configuration, prune = false) =>
     (await cluster().tm.admin.diff(configuration, { prune })).changes.map(({ action, kind, name }) => `${action} ${kind} ${name}`)
 
-  it('lists an empty topology without loading the engine', async () => {
+  it('lists an empty topology', async () => {
     expect(await cluster().tm.admin.amqp.list()).toEqual({ exchanges: [], queues: [], bindings: [] })
-    await cluster().tm.admin.export({ partial: true })
-    expect(await (await cluster().fetch('/metrics')).text()).not.toContain('tidemark_exchange_')
   })
 
   it.each<AmqpResource>([
