@@ -201,6 +201,17 @@ describe('an advance lease', () => {
       expect(f.started).toEqual(['a job 1'])
     }))
 
+  it('is not used after a pause that its leader learns of late', () =>
+    playLeased(async (s, f) => {
+      const metadata = s.holdMetadata(s.leader.nodeId)
+      const adding = s.admin.groups.pause('g').then(() => f.queue.add('job'))
+      await s.advance(500)
+      metadata.release()
+      await s.cluster.run(adding)
+      await s.advance(500)
+      expect(f.started).toEqual([])
+    }))
+
   it('does not deliver an uncommitted record, and leaves its offset to the next job', () =>
     playLeased(async (s, f) => {
       const { leader, followers } = s
