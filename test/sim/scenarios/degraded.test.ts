@@ -1,8 +1,8 @@
 /** Tests of degraded nodes and of a slow controller, with the production timeouts and in simulated time. */
 import { describe, expect, it } from 'vitest'
+import { defaultNodeConfig } from '../../../broker/config/config.ts'
 import { isNodeReady } from '../../../broker/monitoring/operations/health.ts'
 import { SIM_CONFIG } from '../cluster.ts'
-import { runLastingFault } from '../lasting/run.ts'
 import type { SimNode } from '../node.ts'
 import { play, type Scenario, type ScenarioOptions, TOPIC } from './scenario.ts'
 
@@ -285,10 +285,19 @@ describe('metadata that cannot be confirmed within a second', () => {
     }))
 })
 
-it('a split vote after the active controller freezes does not cost another election timeout', async () => {
-  const lines: string[] = []
-  const { failure } = await runLastingFault({ seed: 752125357, print: (line) => void lines.push(line) })
-  expect(failure).toBeUndefined()
-  // The frozen controller has epoch 2, so the election for epoch 3 had no winner.
-  expect(lines.join('\n')).toContain('controller.activated epoch=4 formerId=1')
-})
+it('a split vote after the active controller freezes does not cost another election timeout', () =>
+  playShipped({}, async (s) => {
+    const [first, second, frozen] = s.nodesByController.map((nodeId) => s.node(nodeId)) as [SimNode, SimNode, SimNode]
+    const { electionTimeoutMs } = defaultNodeConfig()
+    const epochOf = (node: SimNode | undefined) => node?.life?.inside?.controllerNode()?.log.leadership.epoch
+    const before = epochOf(frozen) as number
+    // The pre-votes cross, so both nodes become candidates of one term.
+    const votes = s.cluster.network.hold(({ path, to }) => path.includes('.Quorum/') && to !== `n${frozen.nodeId}`)
+    frozen.life?.process.pause()
+    await s.advance(3 * electionTimeoutMs)
+    votes.release()
+    const elected = () => [first, second].find((node) => node.life?.inside?.controllerNode()?.log.leadership.isActive)
+    await s.until('a controller is active', () => elected() !== undefined, electionTimeoutMs * 0.9)
+    expect(epochOf(elected())).toBe(before + 2)
+    frozen.life?.process.resume()
+  }))
