@@ -147,13 +147,14 @@ describe('acknowledged records', () => {
         await s.send(5)
         expect(s.replicaOn(s.node(first)).log.flushedOffset).toBe(0)
         const ids = s.cluster.nodes.map(({ nodeId }) => nodeId)
-        for (const id of [second, third])
+        for (const id of [third, second]) {
           s.cut(
             id,
             ids.filter((other) => other !== id),
           )
-        await s.until('the leader is alone', () => s.state.isr.join() === `${first}`)
-        expect(new Set(s.state.elr)).toEqual(new Set([second, third]))
+          await s.until('it has left the ISR', () => !s.state.isr.includes(id))
+        }
+        expect(s.state).toMatchObject({ isr: [first], elr: [second] })
         expect(s.replicaOn(s.node(first)).log.flushedOffset).toBe(0)
         s.node(first).losePower(true)
         s.node(first).start()
@@ -165,7 +166,7 @@ describe('acknowledged records', () => {
         expect(s.state.leader).toBe(-1)
         s.cluster.network.heal()
         await s.until('another leads', () => s.state.leader > 0)
-        expect([second, third]).toContain(s.state.leader)
+        expect(s.state.leader).toBe(second)
         expect(s.replicaOn(s.leader).log.logEndOffset).toBe(5)
         await s.untilInSync(first, second, third)
       },
