@@ -200,7 +200,8 @@ class PartitionPermits {
       token = response.token
       if (grantedCount === undefined) continue
       this.#held = { count: leasedCount + grantedCount, token }
-      this.#refusedMs = grantedCount === 0 && wantedCount > 0 ? clock.monotonic() : Number.NEGATIVE_INFINITY
+      const isInLine = grantedCount < wantedCount && (grantedCount === 0 || this.pool !== undefined)
+      this.#refusedMs = isInLine ? clock.monotonic() : Number.NEGATIVE_INFINITY
       if (grantedCount > 0) {
         this.usableCount = this.#held.count
         this.#grantedMs = clock.monotonic()

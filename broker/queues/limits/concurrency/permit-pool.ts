@@ -48,6 +48,9 @@ export class PermitPool {
     const wantedBefore = line.slice(0, line.indexOf(waiter)).reduce((sum, one) => sum + one.wantedCount, 0)
     const grantedCount = Math.max(0, Math.min(wantedCount, limit - totalOf(others) - leasedCount - wantedBefore))
     if (grantedCount > 0 || wantedCount === 0) this.#waiters.delete(key)
+    // Otherwise, a permit that is freed before the partition's next request would go to a queue of lower priority.
+    if (member !== undefined && grantedCount > 0 && grantedCount < wantedCount)
+      this.#waiters.set(key, { ...waiter, wantedCount: wantedCount - grantedCount })
     const waiting = line.map((one) => one.member)
     this.#ranks.charge(member, grantedCount, waiting)
     // Every grant changes the token, so that a delayed request cannot return the permits.
