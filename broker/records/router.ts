@@ -14,6 +14,7 @@
  */
 import type { MetadataView } from '../../controller/feed/metadata-view.ts'
 import { CATCH_UP_MS } from '../../controller/liveness/node-conditions.ts'
+import { allBrokers } from '../../controller/metadata/lookup.ts'
 import { TidemarkError, withOutcome, withoutHint } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/naming/ids.ts'
 import { isInternalTopic } from '../../protocol/naming/internal-topics.ts'
@@ -233,6 +234,15 @@ export class Router {
       remote: (node) => node.listOffsets(lookups),
     }).catch(() => undefined)
     return topics.filter((_, at) => results === undefined || results[at]?.error?.code === 'UNAVAILABLE')
+  }
+
+  /** Resolves when every node that responds in time has applied the committed metadata, such as a pause. Never rejects. */
+  async spreadMetadata(): Promise<void> {
+    const request = { topics: [], create: [], all: false, current: true, maxWaitMs: 0, afterVersion: 0 }
+    const nodes = allBrokers(this.#parts.view.image).filter(({ fenced }) => !fenced)
+    await Promise.allSettled(
+      nodes.map(({ nodeId }) => this.callNode(THIS_NODE, nodeId, 'Cluster/DescribeTopics', request, { timeoutMs: CATCH_UP_MS })),
+    )
   }
 
   /** Called at shutdown to prevent further retries. */

@@ -17,13 +17,14 @@ import { onlyAllowed } from '../../access/only-allowed.ts'
 import { ownerOf } from '../../access/owner-access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { ConfigSourceEntry } from '../../config/config.ts'
-import { awaitPaused, type PauseDeps } from '../../groups/group-config.ts'
 import { withCurrentImage } from '../../membership/current-image.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { settingsOwner, targetRefusal } from '../dead-letter-target.ts'
 import { defaultReplicas } from './topics.ts'
 
-export type ConfigsDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'config' | 'configEntries' | 'controller'> & PauseDeps
+export type ConfigsDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'config' | 'configEntries' | 'controller' | 'view'> & {
+  readonly router: { spreadMetadata(): Promise<void> }
+}
 
 type Texts = Readonly<Record<string, string>>
 
@@ -69,7 +70,8 @@ export async function alterConfigs(
     ({ resource }, error): AlterConfigResult => ({ resource, error }),
   )
   const isPause = request.resources.some(({ set }, at) => set['paused'] !== undefined && resources[at]?.error === undefined)
-  if (isPause && !request.validateOnly && !context.isForwarded) await awaitPaused(broker)
+  // A leader with older metadata would still deliver the jobs that are added next.
+  if (isPause && !request.validateOnly && !context.isForwarded) await broker.router.spreadMetadata()
   return { resources }
 }
 

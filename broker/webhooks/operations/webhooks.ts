@@ -13,7 +13,7 @@ import { ownerOf } from '../../access/owner-access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { AccessServices } from '../../access/services.ts'
 import { checkIndirect, mayDescribeReader } from '../../access/topic-visibility.ts'
-import { awaitPaused, groupConfigOf, setPaused } from '../../groups/group-config.ts'
+import { groupConfigOf, setPaused } from '../../groups/group-config.ts'
 import { checkRange, invalidRequest } from '../../limits/request-checks.ts'
 import { retryOnConflict } from '../../membership/retry-on-conflict.ts'
 import type { NodeServices } from '../../membership/services.ts'
@@ -204,7 +204,7 @@ export async function pauseWebhook(context: RequestContext, broker: WebhookOpera
   broker.checkServing()
   await authorizedWebhook(context, broker, name)
   await setPaused(broker, name, true)
-  await awaitPaused(broker)
+  await broker.router.spreadMetadata()
 }
 
 /** Resumes a paused webhook. Also ends the retry backoffs of its records, and resets its circuit breaker on every node. */
