@@ -102,9 +102,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       await commitAt(tm, 'lag', 'lag', offset)
       expect(await lagOf(tm, 'lag')).toMatchObject(NO_LAG)
     }
-    const metrics = await Promise.all(cluster.nodes.map(async (node) => (await via(cluster, node).fetch('/metrics')).text()))
-    expect(metrics.join('')).toMatch(/^tidemark_group_lag_records\{group="lag".*\} 0$/m)
-    expect(metrics.join('')).toMatch(/^tidemark_group_blocked_records\{group="lag".*\} 2$/m)
+    const metrics = async () =>
+      (await Promise.all(cluster.nodes.map(async (node) => (await via(cluster, node).fetch('/metrics')).text()))).join('')
+    // A scrape can repeat the lag of an earlier test's scrape for a second.
+    await expect.poll(metrics).toMatch(/^tidemark_group_lag_records\{group="lag".*\} 0$/m)
+    expect(await metrics()).toMatch(/^tidemark_group_blocked_records\{group="lag".*\} 2$/m)
     expect(await tm.admin.groups.resetOffsets('lag', 'latest', { dryRun: true })).toMatchObject([{ offset: 11n }])
     const future = { at: Date.now() + 60_000 }
     expect(await tm.admin.groups.resetOffsets('lag', future, { dryRun: true })).toMatchObject([{ offset: 11n }])
