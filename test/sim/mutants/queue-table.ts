@@ -8,6 +8,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     file: 'broker/queues/state/settle-jobs.ts',
     find: "job?.state !== 'leased' || job.worker !== worker || (attempt !== 0 && job.attempts !== attempt)",
     replace: "job?.state !== 'leased' || worker === '' || attempt === 0",
+    tests: ['test/broker/queues/work.test.ts'],
   },
   {
     id: 'Q02',
