@@ -56,9 +56,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     // A new subscription recomputes the assignment, so many at once must not share a turn of the event loop.
     using sliced = vi.spyOn(TimeSlices.prototype, 'run')
     const last = await beat(0, responses[0])
-    expect(sliced).not.toHaveBeenCalled()
+    // The HTTP server slices each request too.
+    const usualCount = sliced.mock.calls.length
+    sliced.mockClear()
     topics.pop()
     await beat(0, last)
-    expect(sliced).toHaveBeenCalled()
+    expect(sliced).toHaveBeenCalledTimes(usualCount + 1)
   })
 })
