@@ -46,6 +46,28 @@ async function restartAll(s: Scenario): Promise<void> {
 }
 
 describe('limits.concurrency', () => {
+  it('counts the running jobs of a partition whose coordinator has restarted', () =>
+    play({}, async (s) => {
+      const crew = await crewOf(s, 0)
+      await crew.send(2, 1)
+      crew.hire({ concurrency: 4, limits: { concurrency: 2 } }, () => 30_000)
+      await until(s, () => crew.runningCount === 2)
+      for (const node of s.cluster.nodes) node.kill()
+      for (const node of s.cluster.nodes) node.start()
+      // A permit that is returned for only a moment can go to another partition.
+      const heldCounts = new Set<number>()
+      for (let ms = 0; ms < 3000; ms += 2) {
+        await s.advance(2)
+        const states = s.cluster.nodes.flatMap(({ life }) => life?.inside?.broker()?.queues.coordinator.states() ?? [])
+        const holdings = states.find(({ state }) => state.progress?.shared !== undefined)?.state.progress?.shared?.holdings
+        if (holdings !== undefined) heldCounts.add(holdings.reduce((sum, { count }) => sum + count, 0))
+      }
+      expect(heldCounts).toEqual(new Set([2]))
+      await crew.send(2, 2)
+      await until(s, () => crew.starts.length === 4)
+      expect(crew.peakCount).toBe(2)
+    }))
+
   it.each(['killed', 'isolated'])('is reached but not exceeded while every node is %s in turn', (fault) =>
     play({}, async (s) => {
       const crew = await crewOf(s)
