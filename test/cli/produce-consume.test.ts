@@ -44,7 +44,7 @@ describe('produce and consume', () => {
   it('preserve binary values', async () => {
     const topic = await createTopic('binary')
     const line = Buffer.from([0xff, 0x00, 0x80, 0x0a])
-    await cli(['produce', topic], line)
+    await cli(['produce', topic, '--encoding', 'bytes'], line)
     const consumer = startCli(['consume', topic, '-e'], { env: env() })
     expect(await buffer(consumer.stdout as Readable)).toEqual(line)
   })
