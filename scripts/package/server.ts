@@ -35,10 +35,16 @@ const FROM_LIBRARY: Plugin = {
   },
 }
 
+/** The prompts are ES modules. The bundler assumes CommonJS, and would take a whole module for its default export. */
+const PROMPT_DEFAULTS: Plugin = {
+  name: 'prompt-defaults',
+  renderChunk: (code) => code.replaceAll(/(require\("@inquirer\/\w+"\)), 1\)/g, '$1)'),
+}
+
 export async function buildServer(): Promise<void> {
   const chunks = await bundle({
     entries: ['cli/main', TESTING, SCHEMA_THREAD],
-    plugins: [THREAD_LOCATION, FROM_LIBRARY, USE_REAL_TIMERS, PORTABLE_REQUIRES],
+    plugins: [THREAD_LOCATION, FROM_LIBRARY, PROMPT_DEFAULTS, USE_REAL_TIMERS, PORTABLE_REQUIRES],
     // The modules that locate files relative to `import.meta.url` all come from this directory, so their paths stay valid.
     directory: 'cli',
   })
