@@ -27,6 +27,7 @@ import {
 import { toErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { ClusterService } from '../../protocol/gen/tidemark/v1/cluster.ts'
+import { SchemasService } from '../../protocol/gen/tidemark/v1/schemas.ts'
 import type { PartitionProduceResult } from '../../protocol/gen/tidemark/v1/log.ts'
 import {
   type FetchRequestMessage,
@@ -135,6 +136,10 @@ export class FakeBroker extends FakeState implements AsyncDisposable {
     const server = new grpc.Server({ 'grpc.max_receive_message_length': -1, 'grpc.max_send_message_length': -1 })
     const { cluster, log } = unaryHandlers(this, id)
     server.addService(ClusterService, cluster)
+    // The registry has no subjects.
+    server.addService(SchemasService, {
+      callRegistry: (_: unknown, respond: grpc.sendUnaryData<object>) => respond(null, { status: 200, body: '[]' }),
+    })
     server.addService(logService, {
       ...log,
       produceStream: (call: ProduceCall) => this.#produceStream(id, call),
