@@ -12,7 +12,6 @@ const measuredRoot = pathToFileURL('./').href
 
 /** The paths of imported files up to 0.3.0, by their current path. */
 const EARLIER_PATHS: Readonly<Record<string, string>> = {
-  'protocol/compression/compression.ts': 'protocol/compression.ts',
   'protocol/grpc/grpc-dial.ts': 'protocol/grpc-dial.ts',
 }
 
@@ -21,7 +20,8 @@ registerHooks({
     const { parentURL = '' } = context
     if (!parentURL.startsWith(benchmarks) || !specifier.startsWith('../')) return next(specifier, context)
     const url = new URL(specifier, parentURL).href
-    if (url.startsWith(benchmarks)) return next(specifier, context)
+    // The table of codecs only prepares input, and earlier checkouts do not have it.
+    if (url.startsWith(benchmarks) || url.endsWith('/protocol/compression/compression.ts')) return next(specifier, context)
     const path = url.slice(ownRoot.length)
     return next(measuredRoot + (existsSync(path) ? path : (EARLIER_PATHS[path] ?? path)), context)
   },
