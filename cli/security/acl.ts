@@ -1,6 +1,6 @@
 /** `tidemark acl …`: manages ACLs. */
 import type { Command } from 'commander'
-import type { Rule, RuleFilter, RuleResource } from '../../client/index.ts'
+import type { Admin, Rule, RuleFilter, RuleResource } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { formatRule, nameOf } from '../../client/admin/acl-text.ts'
 import { operationOf, operationsOf, resourcesOf, type RuleFlags, rulesOf } from './acl-rules.ts'
@@ -80,16 +80,21 @@ async function grant(user: string, flags: RuleFlags, options: GlobalOptions): Pr
 async function revoke(user: string, flags: RuleFlags, options: GlobalOptions): Promise<void> {
   const filters = filtersOf(user, flags)
   const isAll = resourcesOf(flags).length + operationsOf(flags).length === 0
-  const kind = flags.deny ? 'deny' : 'allow'
-  if (isAll && !isPrompted(options)) await confirm(`Remove all ${kind} rules of ${user}`, options)
+  if (isAll && !isPrompted(options)) await confirm(`Remove all ${flags.deny ? 'deny' : 'allow'} rules of ${user}`, options)
   await withClient(options, async ({ admin }) => {
-    const shown = isAll && isPrompted(options) ? await admin.rules.list(filters[0]) : undefined
-    for (const rule of shown ?? []) note(formatRule(rule))
-    if (shown !== undefined && shown.length > 0) await confirm(`Remove ${plural(shown.length, `${kind} rule`)} of ${user}`, options)
-    const removed = shown?.length === 0 ? [] : await admin.rules.remove(shown ?? filters)
+    const removed = await (isAll && isPrompted(options) ? removeConfirmed(admin, filters, options) : admin.rules.remove(filters))
     for (const rule of removed) note(`removed: ${formatRule(rule)}`)
     if (removed.length === 0) note('no matching ACL found; `tidemark acl list` shows all ACLs')
   })
+}
+
+/** Lists the matching rules and asks. Removes only those, not the ones that are added meanwhile. */
+async function removeConfirmed(admin: Admin, [filter]: readonly RuleFilter[], options: GlobalOptions): Promise<Rule[]> {
+  const rules = await admin.rules.list(filter)
+  if (rules.length === 0) return []
+  for (const rule of rules) note(formatRule(rule))
+  await confirm(`Remove ${plural(rules.length, filter?.denied ? 'deny rule' : 'allow rule')} of ${filter?.user}`, options)
+  return admin.rules.remove(rules)
 }
 
 function filtersOf(user: string, flags: RuleFlags): RuleFilter[] {
