@@ -19,7 +19,7 @@ export interface Surface {
 
 const ENTRY_POINTS = { tidemark: 'client/index.ts', 'tidemark/schemas': 'client/schemas/index.ts', 'tidemark/testing': 'testing/index.ts' }
 
-/** Of the sources below `root`. */
+/** Returns the public interface of the checkout in `root`. */
 export async function surfaceOf(root: string): Promise<Surface> {
   const load = (path: string) => import(join(root, path))
   const { createProgram } = await load('cli/main.ts')
