@@ -8,6 +8,7 @@ import type * as grpc from '@grpc/grpc-js'
 import { fromErrorDetail } from './error-wire.ts'
 import { type Outcome, TidemarkError } from '../errors.ts'
 import { StreamedCall, StreamedResult } from '../gen/tidemark/v1/log.ts'
+import { type AbortObserver, observeAbort, unobserveAbort } from '../../runtime/abort.ts'
 import type { Timer, Timers } from '../../runtime/runtime.ts'
 import type { DirectCodec } from './direct-client.ts'
 import type { MessageStream, StreamEvents } from './message-stream.ts'
@@ -17,15 +18,26 @@ export const CALL_STREAM_CODEC: DirectCodec<StreamedCall, StreamedResult> = {
   responseDeserialize: (bytes) => StreamedResult.decode(bytes),
 }
 
-/** The longest wait of a long poll on the stream. */
+/** The longest wait of a long poll that the node cannot cancel. */
 export const STREAMED_WAIT_MS_MAX = 500
 
 /** Further calls use gRPC, because a node stops reading a stream at `limits.requests_per_stream` (1,024) pending calls. */
 const PENDING_MAX = 500
 
+/** A request above the size limit of a stream (8 MiB) would end it, and thus the other calls. */
+const REQUEST_BYTES_MAX = 4 * 1024 * 1024
+
 const TEST_CALL: StreamedCall = { correlationId: 1, path: '', request: Buffer.alloc(0) }
 
-interface PendingCall {
+/** The additions of a call that one node forwards to another. */
+export interface Forwarding {
+  /** The identity of the original caller. */
+  readonly caller: string
+  readonly signal: AbortSignal
+}
+
+interface PendingCall extends AbortObserver {
+  readonly signal: AbortSignal | undefined
   readonly timer: Timer
   settle(result: StreamedResult | TidemarkError): void
 }
@@ -70,21 +82,28 @@ export class CallStream {
     return this.#pending.size < PENDING_MAX && !this.#unsupported.has(path)
   }
 
-  /** Requires `isReady`. After a timeout the stream takes no further calls, because its connection may be dead. */
+  /**
+   * Requires `isReady`. After a timeout the stream takes no further calls, because its connection may be dead. Rejects with `UNSUPPORTED`
+   * if the stream cannot carry the call, which the owner then repeats over gRPC.
+   */
   async call<Request, Response>(
     method: grpc.MethodDefinition<Request, Response>,
     request: Request,
     timeoutMs: number,
-    caller?: string,
+    forwarding?: Forwarding,
   ): Promise<Response> {
     const correlationId = ++this.#lastId
-    const message = { correlationId, path: method.path, request: method.requestSerialize(request), caller }
+    const signal = forwarding?.signal
+    const message = { correlationId, path: method.path, request: method.requestSerialize(request), caller: forwarding?.caller }
+    if (message.request.length > REQUEST_BYTES_MAX) throw new TidemarkError('UNSUPPORTED', 'the request is too large for a call stream')
     const result = await new Promise<StreamedResult | TidemarkError>((settle) => {
       const timer = this.#timers.after(timeoutMs, () => {
-        this.#settle(correlationId, new TidemarkError('REQUEST_TIMED_OUT', `${this.#address} did not respond within ${timeoutMs} ms`))
+        this.#cancel(correlationId, new TidemarkError('REQUEST_TIMED_OUT', `${this.#address} did not respond within ${timeoutMs} ms`))
         this.closeWhenIdle()
       })
-      this.#pending.set(correlationId, { timer, settle })
+      const call = { timer, settle, signal, onAbort: () => this.#cancel(correlationId, new TidemarkError('CANCELLED')) }
+      this.#pending.set(correlationId, call)
+      if (signal !== undefined) observeAbort(signal, call)
       this.#stream.send(message)
     })
     if (TidemarkError.is(result)) throw result
@@ -105,10 +124,18 @@ export class CallStream {
     this.#settle(result.correlationId, result)
   }
 
+  /** Fails a call. If it was forwarded, the other node cancels it too. */
+  #cancel(correlationId: number, error: TidemarkError): void {
+    if (this.#pending.get(correlationId)?.signal !== undefined)
+      this.#stream.send({ ...TEST_CALL, correlationId: ++this.#lastId, cancels: correlationId })
+    this.#settle(correlationId, error)
+  }
+
   #settle(correlationId: number, result: StreamedResult | TidemarkError): void {
     const call = this.#pending.get(correlationId)
     this.#pending.delete(correlationId)
     call?.timer.cancel()
+    if (call?.signal !== undefined) unobserveAbort(call.signal, call)
     call?.settle(result)
     if (this.#state === 'draining') this.closeWhenIdle()
   }

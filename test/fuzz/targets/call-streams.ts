@@ -6,8 +6,8 @@ import { type Chance, pick } from '../../support/random.ts'
 import { ALL_CALLS, codecOf } from '../calls.ts'
 import { sampleMessage } from '../messages.ts'
 
-/** Each stream supports two of these, and must refuse the third. */
-const CALLS = ALL_CALLS.filter(({ name }) => ['Decide', 'DescribeJobs', 'EndTransaction'].includes(name))
+/** Each stream supports some of these, and must refuse the others. */
+const CALLS = ALL_CALLS.filter(({ name }) => ['Decide', 'DescribeJobs', 'EndTransaction', 'Produce', 'Work'].includes(name))
 const CALLERS = ['{"isNode":true}', '{"user":"app","host":"127.0.0.1"}', '{"clientId":7}', 'null', '[]', '{', '']
 
 export function callStreamConversation(chance: Chance): Buffer {
@@ -16,7 +16,8 @@ export function callStreamConversation(chance: Chance): Buffer {
     const method = pick(chance, CALLS)
     return StreamedCall.encode({
       correlationId: pick(chance, [0, 1, 2, Number.MAX_SAFE_INTEGER]),
-      path: codecOf(method).path,
+      path: chance() < 0.2 ? '' : codecOf(method).path,
+      cancels: pick(chance, [undefined, 1, 2]),
       request: sampleMessage(method.input, chance),
       caller: Buffer.from(pick(chance, CALLERS)).toString('base64url'),
     })

@@ -59,7 +59,7 @@ it.each(['NodeCallStream', 'ReplicaStream'] as const)('S07 a %s requires the clu
 
 it.each([
   ['CallStream', AS_ADMIN, ['DescribeJobs', 'EndTransaction']],
-  ['NodeCallStream', AS_NODE, ['Decide', 'DescribeJobs']],
+  ['NodeCallStream', AS_NODE, ['Decide', 'DescribeJobs', 'Produce', 'Work']],
 ] as const)('S06 a %s refuses all methods except its own', async (method, credentials, expected) => {
   const [node] = (await startGuarded(1)) as [TestNode]
   const call = open(node, method, credentials)

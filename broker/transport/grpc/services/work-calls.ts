@@ -18,7 +18,7 @@ import { statusOf } from '../status.ts'
  * Handles a worker's request to lease and settle jobs. An error is returned in the response instead of failing the stream, so that the
  * stream's other requests continue.
  */
-const handleWork: RequestHandler<WorkRequest, WorkResponse> = (context, broker, memory, message, { respond }) => {
+export const handleWork: RequestHandler<WorkRequest, WorkResponse> = (context, broker, memory, message, { respond }) => {
   const { correlationId } = message
   try {
     return work(context, broker, memory, decodeWorkRequest(message), (result) =>

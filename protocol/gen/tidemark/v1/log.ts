@@ -85,8 +85,15 @@ export interface StreamedCall {
   path: string;
   /** The encoded request message. */
   request: Buffer;
-  /** On a NodeCallStream, which carries DescribeJobs and QueueCoordinator.Decide: the identity of the original caller. */
-  caller?: string | undefined;
+  /**
+   * On a NodeCallStream, which carries Produce, Work, DescribeJobs and QueueCoordinator.Decide: the identity of the original caller.
+   * Older nodes refuse Produce and Work with UNSUPPORTED.
+   */
+  caller?:
+    | string
+    | undefined;
+  /** On a NodeCallStream, with an empty path: the id of a Work call to cancel. Both calls get a result. Older nodes ignore this field. */
+  cancels?: number | undefined;
 }
 
 /** The result of a StreamedCall. */
@@ -569,7 +576,7 @@ export const OpenStream: MessageFns<OpenStream> = {
 };
 
 function createBaseStreamedCall(): StreamedCall {
-  return { correlationId: 0, path: "", request: Buffer.alloc(0), caller: undefined };
+  return { correlationId: 0, path: "", request: Buffer.alloc(0), caller: undefined, cancels: undefined };
 }
 
 export const StreamedCall: MessageFns<StreamedCall> = {
@@ -585,6 +592,9 @@ export const StreamedCall: MessageFns<StreamedCall> = {
     }
     if (message.caller !== undefined) {
       writer.uint32(34).string(message.caller);
+    }
+    if (message.cancels !== undefined) {
+      writer.uint32(40).uint64(message.cancels);
     }
     return writer;
   },
@@ -632,6 +642,14 @@ export const StreamedCall: MessageFns<StreamedCall> = {
             }
 
             message.caller = reader.string();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.cancels = longToNumber(reader.uint64());
             continue;
           }
         }
