@@ -9,6 +9,7 @@
 import { TidemarkError } from '../protocol/errors.ts'
 import type { SpaceReport } from '../protocol/gen/tidemark/v1/controller.ts'
 import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
+import type { TopicPartition } from '../protocol/naming/ids.ts'
 import type { Log } from '../runtime/runtime.ts'
 import { machineOf } from './metadata/machines.ts'
 import { drainReplicas, fillNodes, preferLeaders } from './metadata/balancing.ts'
@@ -34,6 +35,8 @@ export class Balancer {
   readonly #log: Log
   /** Nodes being filled: they hold less than an even share of the replicas. Not persisted; `restart` recomputes the set. */
   readonly #filling = new Set<number>()
+  /** The partitions that an operator has reassigned since a node was last marked for filling. Not persisted. */
+  readonly #manual = new Set<string>()
   /** The racks of the registered nodes that are not draining, by node id. */
   #members: ReadonlyMap<number, string> = new Map()
   /** True from a change of the members or their racks until replicas are spread. At other times, manual assignments stay in place. */
@@ -51,6 +54,7 @@ export class Balancer {
   /** Called when this node becomes the active controller. Marks nodes for filling if they hold no replicas or are receiving some. */
   restart(image: MetadataImage): void {
     this.#filling.clear()
+    this.#manual.clear()
     this.#spaceReports.clear()
     this.#isSettled = false
     this.#isSpreading = false
@@ -67,9 +71,17 @@ export class Balancer {
     if (!isArchiveProgress) this.#isSettled = false
     if (changedNodes.length === 0 && removedNodes.length === 0) return
     const members = membersOf(image)
-    for (const nodeId of members.keys()) if (!this.#members.has(nodeId)) this.#filling.add(nodeId)
+    for (const nodeId of members.keys().filter((id) => !this.#members.has(id))) {
+      this.#filling.add(nodeId)
+      this.#manual.clear()
+    }
     this.#isSpreading ||= members.size !== this.#members.size || [...members].some(([nodeId, rack]) => this.#members.get(nodeId) !== rack)
     this.#members = members
+  }
+
+  /** Called when an operator reassigns partitions. The filling that is in progress must not undo that. */
+  keep(partitions: readonly TopicPartition[]): void {
+    if (this.#filling.size > 0) for (const { topic, partition } of partitions) this.#manual.add(`${topic}-${partition}`)
   }
 
   /** Called for each heartbeat. A report may show that a partition can now be copied. */
@@ -164,7 +176,7 @@ export class Balancer {
     for (const nodeId of awaitedByInternalTopics(image)) this.#filling.add(nodeId)
     const spread = this.#spread(image)
     if (spread.length > 0) return spread
-    const { records, filled } = fillNodes(image, this.#filling)
+    const { records, filled } = fillNodes(image, this.#filling, this.#manual)
     for (const nodeId of filled) this.#filling.delete(nodeId)
     if (filled.length > 0) this.#isSettled = false
     return [...records, ...filled.flatMap((nodeId) => endFillThrottle(image.nodes.get(nodeId)))]

@@ -346,7 +346,11 @@ export class Controller implements ControllerCalls {
   }
 
   reassign(request: RequestOf<'reassign'>, signal?: AbortSignal): Promise<ResponseOf<'reassign'>> {
-    return this.#decideForClient((image) => reassign(image, request), signal)
+    return this.#decideForClient((image) => {
+      const decision = reassign(image, request)
+      this.#balancer.keep(decision.response.partitions.filter(({ error }) => error === undefined))
+      return decision
+    }, signal)
   }
 
   listReassignments(_request: RequestOf<'listReassignments'>, signal?: AbortSignal): Promise<ResponseOf<'listReassignments'>> {

@@ -83,9 +83,13 @@ export function drainReplicas(image: MetadataImage): MetadataRecord[] {
 
 /**
  * Starts reassignments to the `filling` nodes until each holds an even share of the replicas. `filled` in the result lists the nodes that
- * need no more replicas.
+ * need no more replicas. The partitions in `manual`, by `TOPIC-PARTITION`, stay as they are.
  */
-export function fillNodes(image: MetadataImage, filling: Iterable<number>): { records: MetadataRecord[]; filled: number[] } {
+export function fillNodes(
+  image: MetadataImage,
+  filling: Iterable<number>,
+  manual: ReadonlySet<string> = new Set(),
+): { records: MetadataRecord[]; filled: number[] } {
   const nodes = nodeStates(image)
   const mayHold = (nodeId: number): boolean => {
     const node = image.nodes.get(nodeId)
@@ -102,6 +106,7 @@ export function fillNodes(image: MetadataImage, filling: Iterable<number>): { re
     loads: new ReplicaLoads(image),
     slots: new MoveSlots(image, nodes),
     localMoves: new LocalMoveSlots(image, nodes),
+    manual,
   }
   const receiving = new Set(partitionsOf(image, isReassigning).flatMap(({ state }) => state.addingReplicas))
   for (const nodeId of available) {
@@ -120,9 +125,10 @@ interface Plan {
   readonly loads: ReplicaLoads
   readonly slots: MoveSlots
   readonly localMoves: LocalMoveSlots
+  readonly manual: ReadonlySet<string>
 }
 
-function fillNode(image: MetadataImage, nodeId: number, { nodes, brokers, loads, slots, localMoves }: Plan): MetadataRecord[] {
+function fillNode(image: MetadataImage, nodeId: number, { nodes, brokers, loads, slots, localMoves, manual }: Plan): MetadataRecord[] {
   const share = loads.shareOf(brokers, nodeId)
   const records: MetadataRecord[] = []
   for (const { topic, partition, state } of partitionsOf(image, (one) => !isReassigning(one))) {
@@ -130,7 +136,7 @@ function fillNode(image: MetadataImage, nodeId: number, { nodes, brokers, loads,
     if (hasShare || !slots.mayReceive(nodeId)) break
     const target = targetReplicas(state)
     const next = withNode(target, nodeId, loads, share)
-    if (next === undefined) continue
+    if (next === undefined || manual.has(`${topic.name}-${partition}`)) continue
     const record = startReassignment({ topic, partition, state }, next, nodes)
     if (record === undefined || !localMoves.take(state, next)) continue
     loads.moved(target, next)

@@ -274,3 +274,12 @@ it('accepts reassignment and election requests', async () => {
   expect(elected[0]).toMatchObject({ error: undefined, leader: other })
   await controller.close()
 })
+
+it('filling a node does not undo a reassignment that an operator makes meanwhile', async () => {
+  const { controller, join, pass, counts, partitions } = await start()
+  for (const nodeId of [1, 2, 3]) await join(nodeId)
+  await controller.createTopics({ topics: [{ name: 'orders', partitions: 9, replicas: 3, configs: {} }], validateOnly: false })
+  await controller.reassign({ partitions: partitions().map((_, partition) => ({ topic: 'orders', partition, replicas: [2, 3, 1] })) })
+  await pass(5)
+  expect(counts()).toEqual({ 1: 0, 2: 9, 3: 0 })
+})
