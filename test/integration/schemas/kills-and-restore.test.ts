@@ -46,6 +46,11 @@ it('keeps every id on three secured node processes', { timeout: 300_000 }, async
     leader?.launch()
     await leader?.untilReady()
     await eventually(async () => expect(await outOfSync(original.tm)).toEqual([]))
+    // The leadership returns to the restarted node. A deletion during that change would have an unknown outcome.
+    await eventually(async () => {
+      const [partition] = (await admin.describeTopic(SCHEMAS_TOPIC)).partitions
+      expect(partition?.leader).toBe(partition?.replicas[0])
+    })
   }
   await killLeader(0)
   const registry = through(original, 0)
