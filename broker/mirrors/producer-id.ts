@@ -1,15 +1,19 @@
 /** Maps the source's producer ids to local ones, and replaces the id of a batch without reading its records. */
-import { DEAD_HEADERS } from '../../protocol/jobs/dead-letters.ts'
+import { CODECS, compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT } from '../../protocol/compression/compression.ts'
+import { DEAD_HEADERS, redrivenFor } from '../../protocol/jobs/dead-letters.ts'
 import {
   AT,
+  BATCH_HEADER_BYTES,
   codecOf,
   hasNodeProducerId,
   isTransactionalBatch,
   MIRRORED_PRODUCER_ID_MIN,
   NODE_PRODUCER_ID_MIN,
   readAttributes,
+  readRecordCount,
   writeInt64,
 } from '../../protocol/records/batch-header.ts'
+import { readPlainRecords } from '../../protocol/records/batch-reader.ts'
 import { crc32c } from '../../protocol/records/crc32c.ts'
 
 /** The distance between the ids that a producer can get. It is odd, so that they include every id of the range. */
@@ -25,8 +29,28 @@ export function localIdOf(sourceId: number): number {
  * groups would process them without it. Dead letters lose it, so that a source cannot forge the letters of a local queue.
  */
 export function storedIdOf(batch: Buffer, localId: number): number {
-  if (!hasNodeProducerId(batch) || isTransactionalBatch(batch) || codecOf(readAttributes(batch)) !== 0) return localId
-  return batch.includes(DEAD_HEADERS.group) && !batch.includes(DEAD_HEADERS.topic) ? NODE_PRODUCER_ID_MIN + localId : localId
+  return hasNodeProducerId(batch) && !isTransactionalBatch(batch) && isRedrivenForGroup(batch) ? NODE_PRODUCER_ID_MIN + localId : localId
+}
+
+function isRedrivenForGroup(batch: Buffer): boolean {
+  try {
+    const plain = codecOf(readAttributes(batch)) === 0 ? batch : decompressed(batch)
+    if (plain?.includes(DEAD_HEADERS.group) !== true) return false
+    const records = readPlainRecords(plain)
+    const hasLetter = records.some(({ headers }) => headers.some(([name]) => name === DEAD_HEADERS.topic))
+    return !hasLetter && records.some((record) => redrivenFor(record) !== undefined)
+  } catch {
+    // Like any other batch with undecodable records, it is copied as it is.
+    return false
+  }
+}
+
+/** A node compresses only a single record that would not fit otherwise. */
+function decompressed(batch: Buffer): Buffer | undefined {
+  if (readRecordCount(batch) !== 1) return undefined
+  const codec = CODECS[compressionOfNumber(codecOf(readAttributes(batch)))]
+  const records = codec.decompress(batch.subarray(BATCH_HEADER_BYTES), DECOMPRESSED_BYTES_MAX_DEFAULT)
+  return Buffer.concat([batch.subarray(0, BATCH_HEADER_BYTES), records])
 }
 
 /** The id to try if `localId` is taken. */

@@ -6,10 +6,14 @@ import { mirrorPair } from './support.ts'
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   const [from, to] = [shareCluster(OPEN_NODE.deploy), shareCluster(deploy)]
 
-  it('only the group of a redrive gets the copy', async () => {
-    const { name: topic, mirrors, create, write, untilCopied } = await mirrorPair(from(), to(), 'orders')
+  it.each([
+    ['plain', 'failed'],
+    ['compressed', 'x'.repeat(100_000)],
+    ['quoting', 'a value that mentions tidemark-dead-topic'],
+  ])('only the group of a redrive gets a %s copy', async (topic, value) => {
+    const { mirrors, create, write, untilCopied } = await mirrorPair(from(), to(), topic, { 'max.message.bytes': '50000' })
     const { deadLetters } = from().tm.admin.queues
-    await write('failed')
+    await from().tm.producer({ compression: 'gzip' }).send(topic, { value })
     for await (const job of from().tm.queue(topic, { group: 'mail' }).receive()) {
       await job.reject('failed')
       break
