@@ -13,7 +13,7 @@ import type { Link } from './services.ts'
 import { selector } from './settings.ts'
 import { atLeaders, readOffsets, type SourceTopic } from './source.ts'
 import { perCause } from './summaries.ts'
-import { describeUncopiedAccess } from './sync/access.ts'
+import { describeUncopiedAccess, ownUsersOf } from './sync/access.ts'
 import { listSourceGroups } from './sync/groups.ts'
 import { sourceRegistry } from './sync/schemas.ts'
 import { changedSettings, nameConflicts, selectedTopics } from './sync/topics.ts'
@@ -144,7 +144,7 @@ async function planAccess(link: Link, plan: Plan): Promise<void> {
   const local = broker.view.image.access
     .values()
     .flatMap(({ $case, value }) => ($case === 'scram' || $case === 'token' ? [value.user] : []))
-  const known = new Set([...local, ...broker.config.auth.admins, '*', 'ANONYMOUS'])
+  const known = new Set([...local, ...broker.config.auth.admins, ...ownUsersOf(link), '*', 'ANONYMOUS'])
   const named = acls.flatMap(({ principal }) => /^User:(.+)/.exec(principal)?.[1] ?? [])
   plan.usersToCreate = [...new Set([...users, ...named])].filter((user) => !known.has(user)).sort()
   plan.warnings = plan.warnings.concat(await describeUncopiedAccess(link))

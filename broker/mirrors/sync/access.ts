@@ -1,9 +1,11 @@
 /** Copies ACLs and quotas, including their removal. Entries that the mirror has not created are never changed. */
+import { X509Certificate } from 'node:crypto'
 import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import { type AccessEntry, type Acl, accessKey, isSameEntry } from '../../../controller/metadata/access.ts'
 import type { MirrorWarning } from '../../../protocol/gen/tidemark/v1/mirror_nodes.ts'
 import { chunksOf } from '../../../runtime/turns.ts'
 import { matchesAsText } from '../../access/acl-hosts.ts'
+import { certificateUser } from '../../access/certificate-user.ts'
 import { storeEntries } from '../../access/operations/store-entries.ts'
 import { accessOfOwner } from '../../access/owner-access.ts'
 import { QUOTA_KEYS } from '../../access/quotas.ts'
@@ -18,9 +20,18 @@ async function readAcls({ source, mirror }: Link): Promise<Acl[]> {
   return mirror.settings?.acls ? source.acls() : []
 }
 
+/** The names that the mirror can have at the source, which derives one from a certificate in either of two ways. */
+export function ownUsersOf({ mirror }: Link): string[] {
+  const { user, cert } = mirror.settings?.source ?? {}
+  if (user) return [user]
+  if (!cert) return []
+  const certificate = new X509Certificate(cert).toLegacyObject()
+  return (['subject', 'common-name'] as const).flatMap((kind) => certificateUser(certificate, kind) ?? [])
+}
+
 /** Describes the ACLs and quotas that the mirror does not copy. */
 export async function describeUncopiedAccess(link: Link): Promise<string[]> {
-  const { withheld, skipped } = selectAcls(await readAcls(link), link.broker.view.image)
+  const { withheld, skipped } = selectAcls(await readAcls(link), link.broker.view.image, ownUsersOf(link))
   return [...withheld, ...skipped, ...(await readQuotas(link)).skipped]
 }
 
@@ -45,7 +56,7 @@ export async function syncAccess(link: Link): Promise<MirrorWarning[]> {
   if (mirror.promoted || !(acls || quotas)) return []
   const [sourceAcls, { entries }] = [await readAcls(link), await readQuotas(link)]
   await broker.catchUp.requireSync()
-  const { copied, withheld } = selectAcls(sourceAcls, broker.view.image)
+  const { copied, withheld } = selectAcls(sourceAcls, broker.view.image, ownUsersOf(link))
   const wanted = new Map(
     [...copied.map((value) => ({ $case: 'acl', value }) as const), ...entries].map((entry) => [accessKey(entry), entry]),
   )
@@ -68,7 +79,7 @@ export async function syncAccess(link: Link): Promise<MirrorWarning[]> {
   for (const chunk of chunksOf(records, 2000)) await storeEntries(context, broker, chunk)
   await changeKeys(link, (keys) => keys.filter((key) => !obsolete.has(key)))
   // The allow ACLs that were just removed are missing too.
-  const missing = obsolete.size === 0 ? withheld : selectAcls(sourceAcls, broker.view.image).withheld
+  const missing = obsolete.size === 0 ? withheld : selectAcls(sourceAcls, broker.view.image, ownUsersOf(link)).withheld
   return missing.slice(0, WARNINGS_MAX).map((message) => ({ topic: '', message }))
 }
 

@@ -20,14 +20,20 @@ export interface AclSelection {
   readonly withheld: readonly string[]
 }
 
-export function selectAcls(acls: readonly Acl[], target: Target): AclSelection {
+/** `ownUsers` are the names that the mirror can have at the source. */
+export function selectAcls(acls: readonly Acl[], target: Target, ownUsers: readonly string[] = []): AclSelection {
   const isStored = (acl: Acl): boolean => target.access.has(accessKey({ $case: 'acl', value: acl }))
   const [copyable, skipped, lost] = [[] as Acl[], [] as string[], new Map<Acl, string>()]
   for (const acl of acls) {
     const ineffective = whyIneffective(acl, target)
     // Otherwise whoever controls the source could administer this cluster, or lock out its administrators.
     const isAdministrative = acl.resourceType === 'cluster' && ADMINISTRATIVE.includes(acl.operation)
-    const problem = ineffective ?? (isAdministrative ? `an ACL for ${acl.operation} on the cluster must be added by hand` : undefined)
+    // Otherwise a local user of that name could read everything that the mirror copies.
+    const isOwn = !acl.denied && ownUsers.some((user) => acl.principal === `User:${user}`)
+    const problem =
+      ineffective ??
+      (isAdministrative ? `an ACL for ${acl.operation} on the cluster must be added by hand` : undefined) ??
+      (isOwn ? "it is the mirror's own user" : undefined)
     if (problem === undefined) copyable.push(acl)
     else if (ineffective !== undefined || !isStored(acl)) {
       skipped.push(`an ACL of ${acl.principal.slice(0, 200)} is not copied: ${problem}`)

@@ -99,6 +99,23 @@ it('copies ACLs, quotas and schemas, removes only its own entries, and stops whe
   await expect.poll(() => target.tm.admin.rules.list({ user: 'ann' })).toMatchObject([local])
 })
 
+it('does not copy the permissions of its own user', async () => {
+  const { name, source, target, create } = await mirrorPair(from(), to(), 'own')
+  const sasl = { mechanism: 'PLAIN', user: 'copier', password: 'a secret of the copier' } as const
+  await source.tm.admin.users.setPassword(sasl.user, sasl.password)
+  await source.createUser(sasl.user, [
+    { operation: 'all', topic: name },
+    { operation: 'describe', cluster: true },
+    { operation: 'read', topic: 'hidden', denied: true },
+  ])
+  const plan = await create({ from: { ...sourceOf(source), sasl }, acls: true })
+  const copied = () => target.tm.admin.rules.list({ user: sasl.user })
+  await expect.poll(copied).not.toEqual([])
+  expect(await copied()).toMatchObject([{ topic: 'hidden', denied: true }])
+  expect(plan.usersToCreate).not.toContain(sasl.user)
+  expect(plan.warnings).toContainEqual(expect.stringContaining('an ACL of User:copier is not copied'))
+})
+
 it('names a missing permission once for all topics', async () => {
   const { source, create } = await mirrorPair(from(), to(), 'many')
   await source.createTopic('many2', { partitions: 1 })
