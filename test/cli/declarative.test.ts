@@ -93,16 +93,16 @@ it('an export that PowerShell has saved recreates the resources in an empty clus
       binary: { cron: '0 0 29 2 *', zone: 'Asia/Tokyo', to: '0123', partition: 1, key: Buffer.from([0xff]), value: null },
     },
     // The topic of this webhook gets no records, so nothing is sent.
-    webhooks: { w: { topic: 'no', url: 'https://hooks.invalid/?token=hunter2', headers: { 'x-key': 'hunter2' }, timeout: '1m' } },
+    webhooks: { w: { topic: 'no', url: 'https://hooks.invalid/correct-horse-battery', headers: { 'x-key': 'hunter2' }, timeout: '1m' } },
     routes: { r: { from: 'no', to: '0123', filter: 'value.id=12345678901234567890', paused: true } },
   })
   await admin.createTopic('no.w.dead', { configs: { 'max.message.bytes': '64MiB' } })
   await admin.createTopic('no.exam.results')
   const { stdout } = await runCli(['export'], { env: env() })
-  expect(stdout).not.toMatch(/hunter2|whsec_|__/)
+  expect(stdout).not.toMatch(/hunter2|hooks\.invalid|whsec_|__/)
   expect(stdout).toMatch(/^# Omitted: topic no.w.dead.*\ntopics:[^]*no.exam.results:/)
   await using empty = await startTidemark()
-  const secrets = { WEBHOOK_W_URL: 'https://hooks.invalid/?token=hunter2', WEBHOOK_W_X_KEY: 'hunter2' }
+  const secrets = { WEBHOOK_W_URL: 'https://hooks.invalid/correct-horse-battery', WEBHOOK_W_X_KEY: 'hunter2' }
   const input = Buffer.from(`\ufeff${stdout.replaceAll('\n', '\r\n')}`, 'utf16le')
   const options = { env: { ...NO_CONTEXTS, ...secrets, TIDEMARK_BOOTSTRAP: empty.address }, input }
   const applied = await runCli(['apply', '-', '--yes'], options)

@@ -70,11 +70,12 @@ export function newReference(name: string, variables: Set<string>): { env: strin
 }
 
 export function webhookSpec(webhook: PushDescription, variables: Set<string>): ExportedWebhook {
-  const { name, topic, url, filter, headers, concurrency, attempts, timeoutMs, backoffMs, paused } = webhook
+  const { name, topic, filter, headers, concurrency, attempts, timeoutMs, backoffMs, paused } = webhook
   const reference = (purpose: string) => newReference(`WEBHOOK_${name}_${purpose}`, variables)
   return {
     topic,
-    url: mayHoldCredentials(url) ? reference('url') : url,
+    // Any part of a URL can be its secret, even the host name.
+    url: reference('url'),
     ...(filter.length > 0 && { filter }),
     ...(headers.length > 0 && { headers: Object.fromEntries(headers.toSorted().map((header) => [header, reference(header)])) }),
     ...(concurrency !== WEBHOOK_DEFAULTS.concurrency && { concurrency }),
@@ -83,13 +84,6 @@ export function webhookSpec(webhook: PushDescription, variables: Set<string>): E
     ...(backoffMs !== WEBHOOK_DEFAULTS.backoffMs && { backoff: formatDuration(backoffMs) }),
     ...(paused && { paused }),
   }
-}
-
-/** True for a URL with user information, a query or a fragment, or with a path segment that looks like a token rather than like words. */
-function mayHoldCredentials(text: string): boolean {
-  const url = URL.parse(text)
-  if (url === null || `${url.username}${url.password}${url.search}${url.hash}` !== '') return true
-  return url.pathname.split('/').some((segment) => segment.length >= 6 && !/^[a-z]{1,15}([._-][a-z]{1,15})*$/.test(segment))
 }
 
 export function routeSpec({ from, to, filter, state }: RouteDescription): RouteSpec {

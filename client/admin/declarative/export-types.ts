@@ -13,7 +13,7 @@ export interface ExportOptions extends AdminCall {
 
 /** An exported webhook. Each value that may be a credential is replaced by the name of an environment variable. */
 export interface ExportedWebhook extends Omit<WebhookSpec, 'url' | 'headers' | 'secret'> {
-  readonly url: string | { readonly env: string }
+  readonly url: { readonly env: string }
   readonly headers?: Readonly<Record<string, { readonly env: string }>>
 }
 

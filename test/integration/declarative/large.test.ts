@@ -20,5 +20,6 @@ it.for(TOPOLOGIES)('applies and exports more resources than any request takes, o
   expect(await admin.apply(wanted)).toEqual([])
   const { configuration } = await admin.export()
   expect(Object.keys(configuration.topics ?? {})).toHaveLength(1100)
-  expect((await admin.diff(configuration as unknown as Configuration)).changes).toEqual([])
+  const webhooks = Object.fromEntries(Object.entries(configuration.webhooks ?? {}).map(([name, spec]) => [name, { ...spec, url: URL }]))
+  expect((await admin.diff({ ...configuration, webhooks } as unknown as Configuration)).changes).toEqual([])
 })
