@@ -84,7 +84,9 @@ export class TopicWriter {
     context.access.check('write', 'topic', name)
     if (isReservedTopic(broker.view.image, name)) throw internalTopicError(name)
     const request = { topics: [name], create: [name], all: false, current: false, maxWaitMs: 0, afterVersion: 0 }
-    const [described] = (await describeTopics(context, broker, request)).topics
+    // An unknown topic needs a catch-up with the controller, which fails during an election or if this node is slow.
+    const [described] = (await broker.router.retry(context, broker.router.failoverMs, () => describeTopics(context, broker, request)))
+      .topics
     if (described?.topic === undefined) throw described?.error ?? new TidemarkError('UNKNOWN_TOPIC')
     return new TopicWriter(context, broker, described.topic, delay)
   }

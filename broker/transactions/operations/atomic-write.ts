@@ -6,7 +6,7 @@ import { TRANSACTION_HEARTBEAT_MS } from '../../../protocol/transactions/limits.
 import { allOf } from '../../../runtime/concurrently.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { appendIdempotent } from '../../records/append.ts'
-import type { Caller } from '../../records/router.ts'
+import type { Caller, Router } from '../../records/router.ts'
 import type { NewRecord, TopicWriter, WriteOptions, WrittenRecord } from '../../records/topic-writer.ts'
 import { checkParticipantCount } from '../decisions.ts'
 import type { ProducerEpoch } from '../markers.ts'
@@ -54,12 +54,24 @@ export async function writeAtomically(
 async function allocateProducer(caller: Caller, broker: LibraryTransactionsDeps, forRoute: boolean): Promise<ProducerEpoch> {
   const { router } = broker
   try {
-    const { producerId, epoch } = await router.retry(caller, router.failoverMs, () =>
-      initTransactions(caller, broker, { timeoutMs: 0, forRoute }),
-    )
+    const { producerId, epoch } = await acrossFailover(caller, router, () => initTransactions(caller, broker, { timeoutMs: 0, forRoute }))
     return { producerId, epoch }
   } catch (error) {
     throw withOutcome(TidemarkError.from(error), 'failed')
+  }
+}
+
+/**
+ * Retries an idempotent step for the duration of a failover. That period begins with the first failure, because an overloaded leader can
+ * hold an attempt for longer before it is replaced.
+ */
+async function acrossFailover<Result>(caller: Caller, router: Router, attempt: () => Promise<Result>): Promise<Result> {
+  try {
+    return await attempt()
+  } catch (error) {
+    const { retriable, code } = TidemarkError.from(error)
+    if (!retriable || code === 'BACKLOG_FULL') throw error
+    return router.retry(caller, router.failoverMs, attempt)
   }
 }
 
@@ -88,13 +100,14 @@ export function writeStep(
 function transactionalAppend(transaction: NodeTransaction, pack: PackBatch | undefined): NonNullable<WriteOptions['append']> {
   const { producerId: id, epoch } = transaction.producer
   const sequences = new Map<string, number>()
-  return async (context, broker, target, builder, retryMs) => {
+  return async (context, broker, target, builder) => {
     const participant = { kind: 'partition', topic: target.topic, topicId: target.topicId ?? '', partition: target.partition } as const
     transaction.include(participant)
     const baseSequence = sequences.get(participantKey(participant)) ?? 0
     sequences.set(participantKey(participant), sequenceAfter(baseSequence, builder.recordCount))
     const batch = builder.buildSync('none', { id, epoch, baseSequence, isTransactional: true })
-    return appendIdempotent(context, broker, { ...target, batch: pack === undefined ? batch : await pack(batch) }, retryMs)
+    const entry = { ...target, batch: pack === undefined ? batch : await pack(batch) }
+    return acrossFailover(context, broker.router, () => appendIdempotent(context, broker, entry, 0))
   }
 }
 
@@ -138,7 +151,7 @@ class RequestTransaction implements NodeTransaction {
       // Every write ends first, even after a failure, so that the abort does not overtake one.
       for (const step of steps) await allOf(step(this))
       if (this.#signal.aborted) throw cancelled(this.#signal)
-      return { returned: await router.retry(this.#caller, router.failoverMs, () => this.#commit()) }
+      return { returned: await acrossFailover(this.#caller, router, () => this.#commit()) }
     } catch (error) {
       return await this.#abort(TidemarkError.from(error))
     } finally {

@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import tls from 'node:tls'
 import { beforeAll, describe, expect, it, vi } from 'vitest'
 import { defaultNodeConfig } from '../../../broker/config/config.ts'
+import { MetadataCatchUp } from '../../../broker/membership/metadata-catch-up.ts'
 import { MetadataLease } from '../../../broker/membership/metadata-lease.ts'
 import { NO_ID } from '../../../broker/transport/kafka/schema.ts'
 import { DELETE_RECORDS } from '../../../broker/transport/kafka/schemas/admin.ts'
@@ -206,6 +207,22 @@ it('RetryJob finds a topic that was just created', async () => {
   using lag = await changeUnseen('created', 'retried')
   lag.endOnCatchUp()
   expect(await answerTo('Jobs/RetryJob', 'retried')).not.toContain('UNKNOWN_TOPIC')
+})
+
+it.each([
+  ['/transactions', (topic: string) => ({ records: [{ topic, value: 1 }] })],
+  ['/topics/TOPIC/records', () => ({ records: [{ value: 1 }] })],
+])('POST %s waits for a new topic although the first catch-up fails', async (path, bodyFor) => {
+  const topic = `written${path.length}`
+  using lag = await changeUnseen('created', topic)
+  lag.endOnCatchUp()
+  using _failure = vi.spyOn(MetadataCatchUp.prototype, 'lookForTopics').mockResolvedValueOnce(false)
+  const response = await fetch(cluster.url(path.replace('TOPIC', topic), coordinator), {
+    method: 'POST',
+    headers: { ...cluster.user?.headers, 'content-type': 'application/json' },
+    body: JSON.stringify(bodyFor(topic)),
+  })
+  expect(response.status).toBe(200)
 })
 
 // These tests come last, because the node stays behind for long enough to be demoted.

@@ -1,5 +1,6 @@
 /** Queues as participants of transactions, through the gRPC API and the client library. */
-import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { Router } from '../../../broker/records/router.ts'
 import type { ReceivedJob, Tidemark, TransactionalJobHandler, WorkOptions } from '../../../client/index.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { JobOrder, JobOutcome, QueuesService, WorkRequest, type WorkResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
@@ -336,6 +337,38 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
         expect(await post({ records: [{ ...good, topic: 'bad-out' }] }, headers)).toMatchObject({ body: { records: [{ offset: 0 }] } })
       } else expect(await post({ records: [good] })).toMatchObject({ body: { records: [{ offset: 0 }] } })
     })
+
+    it.each(['Transactions/InitTransactions', 'append', 'Transactions/EndTransaction'])(
+      'retries %s after a first attempt that has outlasted a failover',
+      async (step) => {
+        const topic = `slow-${step.replace('/', '-')}`
+        await createJobs(cluster, topic, [])
+        // A new user has no producer yet.
+        const { headers } = cluster.isSecured ? await cluster.createUser(topic, [{ operation: 'write', topic: '*' }]) : { headers: {} }
+        const { callLeader, toLeader, retry } = Router.prototype
+        let hasFailed = false
+        const failOnce = (name: string): void => {
+          if (name !== step || hasFailed) return
+          hasFailed = true
+          throw new TidemarkError('NOT_LEADER', 'the leader has moved', { outcome: 'failed' })
+        }
+        // The retry period of the first attempt is already over when that attempt fails.
+        using _retries = vi.spyOn(Router.prototype, 'retry').mockImplementation(function (this: Router, caller, retryMs, ...rest) {
+          return retry.call(this, caller, hasFailed ? retryMs : 0, ...rest)
+        })
+        using _calls = vi.spyOn(Router.prototype, 'callLeader').mockImplementation(async function (this: Router, ...call) {
+          failOnce(call[2])
+          return callLeader.apply(this, call)
+        })
+        using _appends = vi.spyOn(Router.prototype, 'toLeader').mockImplementation(async function (this: Router, ...call) {
+          if (call[1].topic === `${topic}-out`) failOnce('append')
+          return toLeader.apply(this, call)
+        })
+        const reply = await postJson(cluster, '/transactions', { records: [{ topic: `${topic}-out`, value: 1 }] }, headers)
+        expect(reply).toMatchObject({ status: 200 })
+        expect(await output(topic)).toEqual(['1'])
+      },
+    )
 
     it('serves a burst of requests with a bounded number of producers', async () => {
       await createJobs(cluster, 'burst', [])
