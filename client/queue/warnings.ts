@@ -49,10 +49,6 @@ export class QueueWarnings {
     this.#warn('TIDEMARK_RETRYING', `waits for its handler module: ${summaryOf(error)}`)
   }
 
-  classLost(name: string | undefined): void {
-    if (name !== undefined) this.#warn('TIDEMARK_LOSSY_VALUE', `class ${name} loses its methods between threads; use plain data`)
-  }
-
   unreachable(partition: number, error: TidemarkError): void {
     this.#warn('TIDEMARK_RETRYING', `cannot lease or settle jobs of partition ${partition}, and keeps trying: ${summaryOf(error)}`)
   }

@@ -9,8 +9,6 @@ export interface ValueCopy {
   readonly value: unknown
   /** The objects in `value` that stand for a `JsonNumber`. */
   readonly numbers?: readonly object[]
-  /** See `lostClassOf`. */
-  readonly lostClass?: string | undefined
 }
 
 export interface ErrorCopy {
@@ -61,23 +59,21 @@ function isInvalidDate(value: unknown): boolean {
   return types.isDate(value) && Number.isNaN(value.getTime())
 }
 
-/** The name of a class whose instance in `root` would lose methods or accessors in a clone. Undefined if there is none. */
+/** The name of a class whose instance in `root` a clone would turn into a plain object. Undefined if there is none. */
 export function lostClassOf(root: unknown): string | undefined {
   const values = new Set([root])
   for (const value of values) {
     if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value)) continue
-    const name = value.constructor?.name
-    const isKept = /^(Object|Array(Buffer)?|Map|Set|Date|RegExp)$/.test(name)
-    // A prototype with only a constructor has nothing to lose.
-    if (!isKept && hasMethods(Reflect.getPrototypeOf(value))) return name
+    const name = Reflect.getPrototypeOf(value)?.constructor?.name ?? 'Object'
+    if (!/^(Object|Array(Buffer)?|Map|Set|Date|RegExp)$/.test(name)) return name || '(anonymous)'
     for (const item of name === 'Map' || name === 'Set' ? (value as Iterable<unknown>) : Object.values(value)) values.add(item)
   }
   return undefined
 }
 
-function hasMethods(prototype: object | null): boolean {
-  const parent = prototype && Reflect.getPrototypeOf(prototype)
-  return parent !== null && (Reflect.ownKeys(prototype as object).length > 1 || hasMethods(parent))
+/** The reason for which a job fails if its `part` has an instance of the class. */
+export function lostClassReason(part: string, name: string): string {
+  return `SERIALIZATION_FAILED: the ${part} has an instance of class ${name}, which cannot be copied between threads; use plain data`
 }
 
 export function copyError(error: unknown, depth = 0): ErrorCopy {

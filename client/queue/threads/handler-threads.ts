@@ -14,7 +14,7 @@ import { RateLimited } from '../rate-limited.ts'
 import { Reject } from '../reject.ts'
 import type { RunningJob } from '../types.ts'
 import type { Worker } from '../worker.ts'
-import { type ErrorCopy, lostClassOf, type ValueCopy } from './copies.ts'
+import { type ErrorCopy, lostClassOf, lostClassReason, type ValueCopy } from './copies.ts'
 import type { ThreadEvent, ThreadTask } from './thread-main.ts'
 
 /** The time for which the pool twice waits for a blocked thread before it terminates it. */
@@ -65,7 +65,8 @@ export class HandlerThreads {
 
   /** Settles only when the handler has stopped running, so that its key and its permit are not passed on too early. */
   async run(job: RunningJob<unknown, unknown>, signal: AbortSignal, onStart: (() => void) | undefined, worker: Worker): Promise<unknown> {
-    worker.warnings.classLost(lostClassOf([job.key, job.value]))
+    const lostClass = lostClassOf([job.key, job.value])
+    if (lostClass !== undefined) throw new Reject(lostClassReason('job', lostClass))
     // The pool notices that an idle thread has crashed only when it gives it a task.
     for (let retryCount = this.#pool.stats().idleWorkers; ; retryCount--) {
       const attempt = this.#attempt(job, signal, onStart, worker)
@@ -119,9 +120,9 @@ export class HandlerThreads {
     events.on('message', (event: ThreadEvent) => {
       try {
         if (event.kind === 'started') onStart?.()
-        else if (event.kind === 'progress') job.progress(valueOf(event.copy, worker))
+        else if (event.kind === 'progress') job.progress(valueOf(event.copy))
         else if (event.kind === 'unloadable') stop(errorOf(event.error))
-        else outcome ??= 'copy' in event ? { result: valueOf(event.copy, worker) } : { error: errorOf(event.error) }
+        else outcome ??= 'copy' in event ? { result: valueOf(event.copy) } : { error: errorOf(event.error) }
       } catch (error) {
         stop(error)
       }
@@ -166,10 +167,9 @@ function crashError(crash: unknown): Error {
   return Object.assign(new Error(`the thread of the handler has failed: ${crashOf(crash)}`), isError(cause) && { stack: cause.stack })
 }
 
-function valueOf(copy: Uint8Array, { warnings }: Worker): unknown {
-  const { value, numbers = [], lostClass } = deserialize(copy) as ValueCopy
+function valueOf(copy: Uint8Array): unknown {
+  const { value, numbers = [] } = deserialize(copy) as ValueCopy
   for (const number of numbers) Object.setPrototypeOf(number, JsonNumber.prototype)
-  warnings.classLost(lostClass)
   return value
 }
 

@@ -1,7 +1,7 @@
 /** The entry point of a handler thread. It is published without bundling, so it may import only `copies.ts` and packages. */
 import { deserialize, serialize } from 'node:v8'
 import workerpool from 'workerpool'
-import { copyAsJson, copyError, type ErrorCopy, lostClassOf, type ValueCopy } from './copies.ts'
+import { copyAsJson, copyError, type ErrorCopy, lostClassOf, lostClassReason, type ValueCopy } from './copies.ts'
 
 /** Values cross threads in the format of `node:v8`. Unlike `postMessage`, it preserves a `Buffer` and does not copy the memory around it. */
 export interface ThreadTask {
@@ -55,11 +55,16 @@ async function run(url: string, { job, results, port, claim }: ThreadTask): Prom
 
 function resultEvent(value: unknown, isJson: boolean): ThreadEvent {
   try {
-    return { kind: 'returned', copy: isJson ? copyAsJson(value) : serialize({ value, lostClass: lostClassOf(value) } satisfies ValueCopy) }
+    const lostClass = isJson ? undefined : lostClassOf(value)
+    if (lostClass !== undefined) return rejection(new Error(lostClassReason('result', lostClass)))
+    return { kind: 'returned', copy: isJson ? copyAsJson(value) : serialize({ value } satisfies ValueCopy) }
   } catch (cause) {
-    const error = new Error('SERIALIZATION_FAILED: the result cannot be copied from the thread of the handler', { cause })
-    return { kind: 'threw', error: { ...copyError(Object.assign(error, { name: 'Reject' })), type: 'Reject' } }
+    return rejection(new Error('SERIALIZATION_FAILED: the result cannot be copied from the thread of the handler', { cause }))
   }
+}
+
+function rejection(error: Error): ThreadEvent {
+  return { kind: 'threw', error: { ...copyError(Object.assign(error, { name: 'Reject' })), type: 'Reject' } }
 }
 
 workerpool.worker({ run, hasHandler: async (url: string) => typeof (await handlerOf(url)) === 'function' })

@@ -117,14 +117,15 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await expect.poll(warnings).toContain('not loaded')
   })
 
-  it('warns if a custom codec exchanges class instances with a thread', async () => {
-    const warnings = recordWarnings()
-    await fill('custom', ['https://example.com'])
-    const codec = { encode: () => Buffer.from(''), decode: (bytes: Buffer): unknown => [URL.parse(String(bytes))] }
+  it('fails a job whose value or result has a class instance, which the other thread cannot get', async () => {
+    const results = ['new (class Amount { format() {} })()', 'new (class Cents { count = 1 })()', 'new Map([[1, new Date(0)]])']
+    await fill('custom', ['https://example.com', ...results])
+    const codec = { encode: () => Buffer.from(''), decode: (bytes: Buffer): unknown => [URL.parse(String(bytes)) ?? String(bytes)] }
     const jobs = cluster().tm.queue(typedTopic('custom', { value: codec }), { group: 'g', results: codec })
-    start((signal) => jobs.work(moduleOf('export default () => ({ total: new (class Amount { format() {} })() })'), { signal }))
-    await jobs.result(at(0))
-    expect(warnings()).toMatch(/class URL.*class Amount/)
+    start((signal) => jobs.work(moduleOf('export default (job) => ({ total: eval(job.value[0]) })'), { onError() {}, signal }))
+    for (const [offset, name] of ['URL', 'Amount', 'Cents'].entries())
+      await expect(jobs.result(at(offset))).rejects.toThrow(new RegExp(`SERIALIZATION_FAILED.*class ${name}`))
+    await jobs.result(at(3))
   })
 
   it('replaces a thread that has crashed while it was idle, without failing a job', async () => {
