@@ -112,9 +112,10 @@ export interface BrokerParts {
   readonly testClock?: { readonly offsetMs: number } | undefined
 }
 
-/** When a coordinator may rely on its leadership. */
+/** When a leader or a coordinator may rely on its leadership. */
 interface CoordinatorLease {
   readonly isUpToDate: () => boolean
+  readonly isOvertaken: () => boolean
   readonly graceMs: () => number
 }
 
@@ -137,6 +138,8 @@ export class Broker implements PartitionServices {
   readonly damage: () => DamageView | undefined
   readonly servesAsFollower: (partition: Partition) => boolean
   readonly hasMetadataLease: () => boolean
+  readonly isUpToDate: () => boolean
+  readonly isOvertaken: () => boolean
   readonly view: MetadataView
   readonly controller: Pick<ActiveController, 'send'>
   readonly catchUp: MetadataCatchUp
@@ -198,6 +201,8 @@ export class Broker implements PartitionServices {
     this.damage = parts.damage
     this.servesAsFollower = parts.servesAsFollower
     this.hasMetadataLease = parts.hasMetadataLease
+    this.isUpToDate = lease.isUpToDate
+    this.isOvertaken = lease.isOvertaken
     this.view = parts.view
     this.controller = parts.controller
     this.catchUp = new MetadataCatchUp(parts.controller, parts.view, runtime.timers)

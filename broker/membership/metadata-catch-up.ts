@@ -117,6 +117,11 @@ export class MetadataCatchUp {
   }
 }
 
+/** The error of a read or a write on a node that is overtaken. */
+export function overtakenError(): TidemarkError {
+  return new TidemarkError('NOT_LEADER', 'the metadata of this node is out of date', { retryAfterMs: 100, outcome: 'failed' })
+}
+
 function staleMetadataError(): TidemarkError {
   const message = 'this node cannot confirm with the controller which topics and partitions exist'
   return new TidemarkError('UNAVAILABLE', message, { retryAfterMs: 100, outcome: 'failed' })

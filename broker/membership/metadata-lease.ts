@@ -29,6 +29,8 @@ export class MetadataLease {
    * The lease renewals from recent heartbeats. Expired ones are removed at each heartbeat, so the list covers at most one session timeout.
    */
   #renewals: readonly Renewal[] = []
+  /** The last heartbeat response, even if it has fenced the node. */
+  #latest: Renewal | undefined
 
   constructor(clock: Pick<Clock, 'monotonic'>, view: Pick<MetadataView, 'image'>, durationMs: number) {
     this.#clock = clock
@@ -42,10 +44,21 @@ export class MetadataLease {
     return this.#renewals.some(({ expiresAtMs, metadataVersion }) => nowMs < expiresAtMs && version >= metadataVersion)
   }
 
+  /**
+   * True if the lease has ended although a controller responds, because the node has not applied its changes. Without a controller, the
+   * node cannot tell whether it has missed any.
+   */
+  get isOvertaken(): boolean {
+    const latest = this.#latest
+    if (latest === undefined || this.#view.image.version >= latest.metadataVersion) return false
+    return this.#clock.monotonic() < latest.expiresAtMs && !this.isValid
+  }
+
   /** Records the response to a heartbeat that was sent at `sentAtMs` (monotonic). Fencing revokes the lease at once. */
   onHeartbeat(sentAtMs: number, { fenced, metadataVersion }: Pick<HeartbeatResponse, 'fenced' | 'metadataVersion'>): void {
     const nowMs = this.#clock.monotonic()
     const unexpired = this.#renewals.filter(({ expiresAtMs }) => nowMs < expiresAtMs)
-    this.#renewals = fenced ? [] : [...unexpired, { expiresAtMs: sentAtMs + this.#durationMs, metadataVersion }]
+    this.#latest = { expiresAtMs: sentAtMs + this.#durationMs, metadataVersion }
+    this.#renewals = fenced ? [] : [...unexpired, this.#latest]
   }
 }

@@ -118,6 +118,11 @@ export class Registration {
     return this.#lease.isValid
   }
 
+  /** See `MetadataLease.isOvertaken`. */
+  get isOvertaken(): boolean {
+    return this.#lease.isOvertaken
+  }
+
   /** Milliseconds since the last controller response; 0 until the node is registered. */
   get silenceMs(): number {
     return this.#nodeEpoch === 0 ? 0 : this.#parts.runtime.clock.monotonic() - this.#lastResponseAtMs

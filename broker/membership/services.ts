@@ -25,6 +25,10 @@ export interface NodeServices {
   /** This node's copy of the metadata. It can lag behind the active controller. */
   readonly view: MetadataView
   readonly catchUp: MetadataCatchUp
+  /** Whether this node has its metadata lease. */
+  readonly isUpToDate: () => boolean
+  /** Whether this node knows that it lacks confirmed changes, so that its topics may have been deleted and created again. */
+  readonly isOvertaken: () => boolean
   /** Sends requests to the active controller, whichever node that is. */
   readonly controller: Pick<ActiveController, 'send'>
   /** The last known id of the active controller, or -1. */

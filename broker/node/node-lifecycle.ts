@@ -170,6 +170,11 @@ export class NodeLifecycle {
     return this.#registration?.isUpToDate ?? false
   }
 
+  /** See `MetadataLease.isOvertaken`. */
+  get isOvertaken(): boolean {
+    return this.#registration?.isOvertaken ?? false
+  }
+
   /** Like `isUpToDate`, but false during a controlled shutdown, because `stale-leases.ts` does not track the lease of such a node. */
   get hasTrackedLease(): boolean {
     return this.isUpToDate && this.#registration?.isLeaving === false

@@ -413,7 +413,7 @@ class Node implements RunningNode {
           this.#network.dial === undefined ? this.#callStreams : undefined,
         ),
       methods: METHODS,
-      lease: { isUpToDate: () => cluster.isUpToDate, graceMs: () => cluster.staleLeaderMaxMs },
+      lease: { isUpToDate: () => cluster.isUpToDate, isOvertaken: () => cluster.isOvertaken, graceMs: () => cluster.staleLeaderMaxMs },
       testClock: this.#options.testClock,
     })
     this.#broker = broker

@@ -30,7 +30,7 @@ import { LeaseKeeper, leaseDurationMs } from './lease-keeper.ts'
 import { messageOf, TRUNCATED_HEADER } from './message.ts'
 import { ownerProblem } from './permissions.ts'
 
-export type DeliveryDeps = Pick<PartitionServices, 'connectionBudget' | 'controller' | 'counters' | 'guard' | 'time'> &
+export type DeliveryDeps = Pick<PartitionServices, 'connectionBudget' | 'controller' | 'counters' | 'guard' | 'isUpToDate' | 'time'> &
   JobsDeps &
   DecodingFilterDeps
 
@@ -337,7 +337,7 @@ export class Delivery {
    */
   get #maySend(): boolean {
     const { topic, group } = this.#worker
-    if (this.#closed.signal.aborted || groupConfigOf(this.#broker.view.image, group).paused) return false
+    if (this.#closed.signal.aborted || !this.#broker.isUpToDate() || groupConfigOf(this.#broker.view.image, group).paused) return false
     return this.#access.allows('read', 'topic', topic) && this.#access.allows('read', 'group', group)
   }
 

@@ -20,11 +20,10 @@ import type { ConfigSourceEntry } from '../../config/config.ts'
 import { withCurrentImage } from '../../membership/current-image.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { settingsOwner, targetRefusal } from '../dead-letter-target.ts'
+import { type SpreadDeps, spreadMetadata } from '../metadata-spread.ts'
 import { defaultReplicas } from './topics.ts'
 
-export type ConfigsDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'config' | 'configEntries' | 'controller' | 'view'> & {
-  readonly router: { spreadMetadata(): Promise<void> }
-}
+export type ConfigsDeps = Pick<NodeServices, 'configEntries' | 'controller'> & SpreadDeps
 
 type Texts = Readonly<Record<string, string>>
 
@@ -71,7 +70,7 @@ export async function alterConfigs(
   )
   const isPause = request.resources.some(({ set }, at) => set['paused'] !== undefined && resources[at]?.error === undefined)
   // A leader with older metadata would still deliver the jobs that are added next.
-  if (isPause && !request.validateOnly && !context.isForwarded) await broker.router.spreadMetadata()
+  if (isPause && !request.validateOnly && !context.isForwarded) await spreadMetadata(broker, context)
   return { resources }
 }
 

@@ -28,14 +28,15 @@ import { withCurrentImage } from '../../membership/current-image.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { settingsOwner, targetRefusal } from '../dead-letter-target.ts'
+import type { SpreadDeps } from '../metadata-spread.ts'
 import { type AddedPartitions, withPartitionMemory } from '../partition-memory.ts'
-import { confirmRecreated, type RecreationDeps } from '../recreated-topics.ts'
+import { confirmRecreated } from '../recreated-topics.ts'
 
 export type TopicsDeps = Pick<
   PartitionServices,
   'catchUp' | 'checkServing' | 'config' | 'controller' | 'controllerId' | 'onStop' | 'partitions' | 'runtime' | 'stateMemory' | 'view'
 > &
-  RecreationDeps
+  SpreadDeps
 
 export interface DeletionDeps extends TopicsDeps {
   /** Deletes topics once the archive, which is a higher layer, has their last records. `commit` replaces the request to the controller. */

@@ -23,6 +23,7 @@ import { findQueue, type ResetQueuesDeps, resetQueue } from '../../queues/operat
 import { WEBHOOK_ADMIN_WORKER } from '../../queues/webhook-queues.ts'
 import type { Sent } from '../../records/method.ts'
 import type { Router } from '../../records/router.ts'
+import { type SpreadDeps, spreadMetadata } from '../../topics/metadata-spread.ts'
 import { checkGroupUnused, type GroupNameDeps, precheckGroup } from '../../routes/group-names.ts'
 import { Destinations } from '../destinations.ts'
 import { Filter } from '../../../protocol/records/filter.ts'
@@ -35,6 +36,7 @@ export type WebhookOperationDeps = { readonly webhooks: Webhooks; readonly route
   Pick<AccessServices, 'guard'> &
   GroupNameDeps &
   ResetQueuesDeps &
+  SpreadDeps &
   JobsDeps
 
 type Named = Pick<wire.PushSubscription, 'name'>
@@ -170,6 +172,7 @@ export async function updateWebhook(
     checkSettings(broker, changed, before)
     return { ...changed, ...(request.takeOwnership === true ? ownerOf(context) : ownerAfterUpdate(context, broker, before, changed)) }
   })
+  await spreadMetadata(broker, context)
   return { subscription: redact(after) }
 }
 
@@ -196,6 +199,7 @@ function ownerAfterUpdate(
 export async function deleteWebhook(context: RequestContext, broker: WebhookOperationDeps, { name }: Named): Promise<void> {
   broker.checkServing()
   await change(context, broker, name, () => undefined)
+  await spreadMetadata(broker, context)
   // Clear the group's paused state, so that a new webhook with this name does not start paused.
   if (groupConfigOf(broker.view.image, name).paused) await setPaused(broker, name, false)
 }
@@ -204,7 +208,7 @@ export async function pauseWebhook(context: RequestContext, broker: WebhookOpera
   broker.checkServing()
   await authorizedWebhook(context, broker, name)
   await setPaused(broker, name, true)
-  await broker.router.spreadMetadata()
+  await spreadMetadata(broker, context)
 }
 
 /** Resumes a paused webhook. Also ends the retry backoffs of its records, and resets its circuit breaker on every node. */

@@ -77,7 +77,7 @@ it('the creation and its retry fail with a retriable error while the leader does
   play({}, async (s) => {
     const { stale, broker, metadata } = await deleteUnnoticed(s)
     metadata.release()
-    s.holdCalls(broker.config.nodeId, 'Log/ListOffsets', 'asked by')
+    s.holdCalls(broker.config.nodeId, 'Cluster/DescribeTopics', 'asked by')
     for (const attempt of ['first', 'retry']) {
       const { topics } = await s.cluster.run(createTopics(nodeContext(broker, attempt), broker, creationOn(stale)))
       expect(topics[0]?.error).toMatchObject({ code: 'REQUEST_TIMED_OUT', retriable: true, outcome: 'indeterminate' })
