@@ -4,25 +4,15 @@
  * A batch is usually a slice of a message with the batches of other partitions, and keeps that whole message in memory. Batches are copied
  * only while too many such bytes are retained, because the batches of one message are usually evicted at about the same time.
  *
- * A message lives long enough that only a full garbage collection would free it. If the cache is known to have the only references, the
- * message is freed with its last batch instead.
+ * The cache holds a pooled message (`protocol/bytes/message-pool.ts`) until its last batch is evicted.
  */
-import { isArrayBuffer } from 'node:util/types'
 import { detachSlice, totalBytes } from '../protocol/bytes/buffers.ts'
+import { Loan } from '../protocol/bytes/message-pool.ts'
 
 export interface Allocation {
   readonly memory: ArrayBufferLike
   cachedBytes: number
-  /** Must be cleared when anything outside the cache may keep one of the batches, including pending I/O. */
-  isExclusive: boolean
-}
-
-const exclusiveMessages = new WeakSet<ArrayBufferLike>()
-
-/** Lets the cache free `message`. The caller must append its batches synchronously, and must copy any part that it needs later. */
-export function freeAfterEviction(message: Buffer): void {
-  // A small buffer is a slice of Node's pool.
-  if (message.length === message.buffer.byteLength) exclusiveMessages.add(message.buffer)
+  readonly loan: Loan
 }
 
 /** Whether `batches` keep more than twice their size, plus `slackBytes`, in memory. A reader that may hold them for long must then copy them. */
@@ -55,7 +45,8 @@ export class BatchMemory {
   retain({ buffer: memory, length }: Buffer): Allocation {
     let allocation = this.#allocations.get(memory)
     if (allocation === undefined) {
-      allocation = { memory, cachedBytes: 0, isExclusive: exclusiveMessages.delete(memory) }
+      allocation = { memory, cachedBytes: 0, loan: new Loan() }
+      allocation.loan.add(memory)
       this.#allocations.set(memory, allocation)
       this.#unusedBytes += memory.byteLength
     }
@@ -68,9 +59,9 @@ export class BatchMemory {
     allocation.cachedBytes -= bytes
     this.#unusedBytes += bytes
     if (allocation.cachedBytes > 0) return
-    const { memory, isExclusive } = allocation
+    const { memory, loan } = allocation
     this.#allocations.delete(memory)
     this.#unusedBytes -= memory.byteLength
-    if (isExclusive && isArrayBuffer(memory)) memory.transfer(0)
+    loan.end()
   }
 }

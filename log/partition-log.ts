@@ -24,6 +24,7 @@ import {
 } from '../protocol/records/batch-header.ts'
 import { buildMarker, type StoredMarker } from '../protocol/records/control-batch.ts'
 import { detachSlice } from '../protocol/bytes/buffers.ts'
+import type { Loan } from '../protocol/bytes/message-pool.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { type Gaps, gapsBelow } from '../protocol/records/offset-gaps.ts'
 import { withWideGap } from './wide-gaps.ts'
@@ -386,11 +387,14 @@ export class PartitionLog {
     checkOffsetIn(this, offset, this.logStartOffset)
   }
 
-  /** Like `read`, but synchronous and from the tail cache only. Returns undefined on a cache miss. See `retainsTooMuch`. */
-  readCached(offset: number, maxBytes: number, endOffset: number): Buffer[] | undefined {
+  /**
+   * Like `read`, but synchronous and from the tail cache only. Returns undefined on a cache miss. With a `loan`, the batches are valid only
+   * until it ends. See also `retainsTooMuch`.
+   */
+  readCached(offset: number, maxBytes: number, endOffset: number, loan?: Loan): Buffer[] | undefined {
     this.checkOffset(offset)
     if (offset >= Math.min(endOffset, this.#logEndOffset)) return []
-    return this.#parts.tail.read(offset, maxBytes, endOffset)
+    return this.#parts.tail.read(offset, maxBytes, endOffset, loan)
   }
 
   /**

@@ -5,13 +5,14 @@
  * The cache has one size limit for the whole data directory and evicts in write order. Unwritten batches are never evicted, because the
  * cache holds their only copy. Callers of `PartitionLog.append` must limit the total size of unwritten batches.
  */
+import { Loan, neverReuse } from '../protocol/bytes/message-pool.ts'
 import { readLastOffsetDelta } from '../protocol/records/batch-header.ts'
 import { invariant } from '../runtime/invariant.ts'
 import { type Allocation, BatchMemory } from './batch-memory.ts'
 
 /** An empty buffer that replaces a batch's buffer when the batch leaves the cache. It marks stale entries in the eviction queue. */
 const EVICTED = Buffer.alloc(0)
-const NO_ALLOCATION: Allocation = { memory: EVICTED.buffer, cachedBytes: 0, isExclusive: false }
+const NO_ALLOCATION: Allocation = { memory: EVICTED.buffer, cachedBytes: 0, loan: new Loan() }
 
 /** An array of cached batches is shrunk only once it has more than this many stale entries. */
 const SLACK_MAX = 64
@@ -133,9 +134,9 @@ export class LogTail {
 
   /**
    * Returns cached batches, starting with the one that contains `offset`: at least one, up to `maxBytes`, all below `endOffset`. Returns
-   * undefined if the first is not cached.
+   * undefined if the first is not cached. The batches are valid until `loan` ends, or forever without one.
    */
-  read(offset: number, maxBytes: number, endOffset: number): Buffer[] | undefined {
+  read(offset: number, maxBytes: number, endOffset: number, loan?: Loan): Buffer[] | undefined {
     const oldest = this.#batches[this.#head]
     if (oldest === undefined || offset < oldest.baseOffset) return undefined
     const found: Buffer[] = []
@@ -143,7 +144,8 @@ export class LogTail {
     for (let at = this.#find(offset); at < this.#batches.length; at++) {
       const { buffer, allocation, lastOffset } = this.#batches[at] as CachedBatch
       if (lastOffset >= endOffset || (found.length > 0 && bytes + buffer.length > maxBytes)) break
-      allocation.isExclusive = false
+      if (loan === undefined) neverReuse(allocation.memory)
+      else loan.add(allocation.memory)
       found.push(buffer)
       bytes += buffer.length
     }
@@ -179,8 +181,8 @@ export class LogTail {
   truncate(offset: number): void {
     while (this.#batches.length > this.#head && (this.#batches.at(-1) as CachedBatch).baseOffset >= offset) {
       const batch = this.#batches.pop() as CachedBatch
-      // A write of the batch may be in progress.
-      batch.allocation.isExclusive = false
+      // An unwritten batch may be part of a write in progress.
+      if (this.#batches.length >= this.#unwritten) neverReuse(batch.allocation.memory)
       this.#release(batch)
     }
     const queuedCount = Math.max(0, this.#unwritten - this.#batches.length)

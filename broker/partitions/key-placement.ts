@@ -13,6 +13,7 @@ import { readLastOffset } from '../../protocol/records/batch-header.ts'
 import { partitionForKey } from '../../protocol/records/partitioner.ts'
 import { scanBatch } from '../../protocol/records/record-scanner.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
+import { neverReuse } from '../../protocol/bytes/message-pool.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import { readLog } from './log-reads.ts'
@@ -126,6 +127,8 @@ export class KeyPlacement {
       samples.misplacedMs = nowMs
       this.#scanIfDue(topic, partition)
     }
+    // Decompression can outlast the request.
+    neverReuse(batch.buffer)
     // The append has validated the batch, and a lost sample is harmless.
     forEachKey(batch, SAMPLE_RECORDS, inspect).catch(() => {})
   }

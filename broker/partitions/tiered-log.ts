@@ -11,6 +11,7 @@ import type { AbortedTransaction } from '../../log/transactions/aborted-index.ts
 import type { TransactionalLog } from '../../log/transactions/committed-reads.ts'
 import { checkOffsetIn, type PartitionLog } from '../../log/partition-log.ts'
 import type { TimedOffset } from '../../log/segments/time-lookup.ts'
+import type { Loan } from '../../protocol/bytes/message-pool.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { NO_LEADER_EPOCH } from '../../protocol/naming/ids.ts'
 import { gapAt, skipGap } from '../../protocol/records/offset-gaps.ts'
@@ -140,10 +141,10 @@ export class TieredLog implements PartitionRecords {
     return (await this.#archive()).reader.indexedTimestamp(offset)
   }
 
-  readCached(offset: number, maxBytes: number, endOffset: number): Buffer[] | undefined {
+  readCached(offset: number, maxBytes: number, endOffset: number, loan?: Loan): Buffer[] | undefined {
     const { log } = this.#replica
     this.checkOffset(offset)
-    return this.#readGap(offset, endOffset) ?? (offset < log.logStartOffset ? undefined : log.readCached(offset, maxBytes, endOffset))
+    return this.#readGap(offset, endOffset) ?? (offset < log.logStartOffset ? undefined : log.readCached(offset, maxBytes, endOffset, loan))
   }
 
   async read(offset: number, maxBytes: number, endOffset: number, isSuspect = false): Promise<Buffer[]> {

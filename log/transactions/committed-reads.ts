@@ -14,6 +14,7 @@ import {
   readLastOffset,
   readProducerId,
 } from '../../protocol/records/batch-header.ts'
+import type { Loan } from '../../protocol/bytes/message-pool.ts'
 import { splitBatches } from '../../protocol/records/batch-reader.ts'
 import { asPlainBatch, withoutRecords } from '../../protocol/records/batch-rewrite.ts'
 import { readMarker } from '../../protocol/records/control-batch.ts'
@@ -24,7 +25,7 @@ export interface TransactionalLog {
   /** Undefined unless the log has had a transactional batch. */
   readonly transactions: { readonly aborted: Pick<AbortedIndex, 'dropCount' | 'findInMemory'> } | undefined
   read(offset: number, maxBytes: number, endOffset: number, isSuspect?: boolean): Promise<Buffer[]>
-  readCached(offset: number, maxBytes: number, endOffset: number): Buffer[] | undefined
+  readCached(offset: number, maxBytes: number, endOffset: number, loan?: Loan): Buffer[] | undefined
   findAborted(from: number, endOffset: number): Promise<AbortedTransaction[]>
 }
 
@@ -61,8 +62,9 @@ export function readCachedWithAborted(
   offset: number,
   maxBytes: number,
   endOffset: number,
+  loan?: Loan,
 ): BatchesWithAborted | undefined {
-  const batches = log.readCached(offset, maxBytes, endOffset)
+  const batches = log.readCached(offset, maxBytes, endOffset, loan)
   if (batches === undefined) return undefined
   const range = log.transactions && transactionalRange(batches)
   const aborted = range === undefined ? NONE : log.transactions?.aborted.findInMemory(range.from, range.endOffset)

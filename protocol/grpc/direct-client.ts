@@ -39,6 +39,8 @@ export interface DirectStreamOptions<Out, In> {
   readonly codec: DirectCodec<Out, In>
   readonly watch: Omit<WatchRules, 'isAwaited' | 'ping'>
   readonly maxBytes: number
+  /** Returns the memory for a response. The default is a new buffer. */
+  readonly allocate?: (bytes: number) => Buffer
   readonly events: StreamEvents<In>
   /**
    * Called if the peer accepts the connection but does not support direct streams, or (`isOnlyMethod`) not this method. `unsent` has all
@@ -67,6 +69,7 @@ export class DirectStream<Out, In> implements MessageStream<Out> {
     const { method, address, clientId, authorization = '', nodeProof = '', clusterId = '', maxBytes } = options
     this.#reader = new MessageReader({
       maxBytes,
+      allocate: options.allocate,
       message: (bytes, flags) => this.#message(bytes, flags),
       isPaused: () => this.#isClosed,
       failed: (error) => this.#socket.destroy(TidemarkError.from(error)),

@@ -18,6 +18,8 @@ export interface Framing {
    * Tries to reserve memory for a frame larger than `SMALL_FRAME_BYTES`. If it returns false, the next `FrameReader.next` call tries again.
    */
   hasRoom(bytes: number): boolean
+  /** Returns the memory for a frame. The default is a new buffer. */
+  readonly allocate?: ((bytes: number) => Buffer) | undefined
 }
 
 export class FrameReader {
@@ -76,6 +78,6 @@ export class FrameReader {
     if (bytes > SMALL_FRAME_BYTES && !this.#framing.hasRoom(bytes)) return undefined
     this.#rest = this.#rest.subarray(headerBytes)
     this.#filledBytes = 0
-    return Buffer.allocUnsafe(bytes)
+    return this.#framing.allocate?.(bytes) ?? Buffer.allocUnsafe(bytes)
   }
 }

@@ -1,9 +1,9 @@
 /** Reads gRPC-framed messages from a connection and delivers each complete message to a callback. */
 import { TidemarkError } from '../errors.ts'
-import { FrameReader } from './frame-reader.ts'
+import { FrameReader, type Framing } from './frame-reader.ts'
 import { HEADER_BYTES } from './grpc-frame.ts'
 
-export interface MessageReaderOptions {
+export interface MessageReaderOptions extends Pick<Framing, 'allocate'> {
   readonly maxBytes: number
   message(bytes: Buffer, flags: number): void
   /** While this returns true, no messages are delivered. Call `proceed` to resume. */
@@ -26,6 +26,7 @@ export class MessageReader {
       headerBytes: HEADER_BYTES,
       lengthIn: (frame) => this.#lengthIn(frame),
       hasRoom: (bytes) => options.hasRoom?.(bytes) !== false,
+      allocate: options.allocate,
     })
   }
 

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
-import { freeAfterEviction } from '../../log/batch-memory.ts'
 import { TailCache } from '../../log/tail-cache.ts'
+import { allocateMessage, Loan, releaseMessage } from '../../protocol/bytes/message-pool.ts'
 import { batchOf } from './support.ts'
 
 const MIB = 1024 * 1024
@@ -39,24 +39,28 @@ it('caches slices without copying, until they retain half of its size in other b
 })
 
 it.each([
-  ['frees', 'unread'],
-  ['keeps', 'read'],
-  ['keeps', 'rolled back'],
+  ['reuses', 'unread'],
+  ['reuses', 'read with a loan that has ended'],
+  ['keeps', 'read with a loan that continues'],
+  ['keeps', 'read without a loan'],
+  ['keeps', 'rolled back before it is written'],
   ['keeps', 'still in use by its receiver'],
 ])('%s a message after its last batch is evicted, if it is %s', (outcome, state) => {
   const cache = new TailCache(1024)
   const [first, second] = [cache.createTail(), cache.createTail()]
-  const message = messageOf(2)
-  if (state !== 'still in use by its receiver') freeAfterEviction(message)
+  const message = allocateMessage(2 * BATCH.length).fill(BATCH)
+  const loan = new Loan()
   first.add(message.subarray(0, BATCH.length), 0)
   second.add(message.subarray(BATCH.length), 0)
-  if (state === 'read') first.read(0, MIB, 1)
-  if (state === 'rolled back') first.truncate(0)
+  if (state !== 'still in use by its receiver') releaseMessage(message)
+  if (state.startsWith('read')) first.read(0, MIB, 1, state === 'read without a loan' ? undefined : loan)
+  if (state !== 'read with a loan that continues') loan.end()
+  if (state.startsWith('rolled back')) first.truncate(0)
   first.setWritten(1)
   expect(message.length).toBe(2 * BATCH.length)
   second.setWritten(1)
   expect(cache.usedBytes).toBe(0)
-  expect(message.length).toBe(outcome === 'frees' ? 0 : 2 * BATCH.length)
+  expect(message.length).toBe(outcome === 'reuses' ? 0 : 2 * BATCH.length)
 })
 
 it('counts the other bytes that its slices retain toward its size', () => {

@@ -8,6 +8,7 @@
  * A fetch reads only the pending partitions of its session (`../replication/leader-session.ts`).
  */
 import { totalBytes } from '../../../protocol/bytes/buffers.ts'
+import { Loan } from '../../../protocol/bytes/message-pool.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Timer } from '../../../runtime/runtime.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -56,6 +57,8 @@ export interface ReplicaFetchResponse {
   readonly partitions: readonly ReplicaFetchResult[]
   /** True if the follower's next fetch may be incremental. */
   readonly hasSession: boolean
+  /** Holds the memory of the batches. The caller may end it once the response has been written. */
+  readonly loan?: Loan
 }
 
 /** The node services that replica fetches depend on. */
@@ -117,6 +120,7 @@ class ReplicaFetch implements SessionFetch {
   readonly #done: (response: ReplicaFetchResponse) => void
   readonly #maxBytes: number
   readonly #waitMs: number
+  readonly #loan = new Loan()
   #timer: Timer | undefined
   #throttleTimer: Timer | undefined
   /** True while the logs are being read, or a read is scheduled. */
@@ -220,7 +224,7 @@ class ReplicaFetch implements SessionFetch {
         limit?.charge(totalBytes(batches))
         return resultOf(partition, batches, fetchOffset)
       }
-      const cached = suspect ? undefined : log.readCached(fetchOffset, maxBytes, log.writtenOffset)
+      const cached = suspect ? undefined : log.readCached(fetchOffset, maxBytes, log.writtenOffset, this.#loan)
       if (cached !== undefined) return complete(cached)
       const read = log.read(fetchOffset, maxBytes, log.writtenOffset, suspect)
       return read.then(complete).catch((error: unknown) => failureOf(entry, error))
@@ -246,7 +250,7 @@ class ReplicaFetch implements SessionFetch {
       if (!results.has(entry)) results.set(entry, resultOf(partition, NO_BATCHES, 0))
     for (const [entry, result] of results) session.sent(entry, result)
     this.cancel()
-    this.#done({ error: undefined, partitions: [...results.values()], hasSession: session.isRetained })
+    this.#done({ error: undefined, partitions: [...results.values()], hasSession: session.isRetained, loan: this.#loan })
   }
 }
 

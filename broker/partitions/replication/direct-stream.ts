@@ -4,13 +4,13 @@
  * A stream that cannot be opened falls back to gRPC. That covers an older leader, a proxy, and a leader with other TLS or authentication
  * settings, for which the gRPC connection has the fallbacks and the diagnostics.
  */
-import { freeAfterEviction } from '../../../log/batch-memory.ts'
+import { allocateMessage, releaseMessage } from '../../../protocol/bytes/message-pool.ts'
 import { formatAddress } from '../../../protocol/naming/addresses.ts'
 import { DirectStream } from '../../../protocol/grpc/direct-client.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/replica.ts'
 import { CHANNEL_OPTIONS, watchRulesOf } from '../../../protocol/grpc/grpc-dial.ts'
-import { type ReplicaFetchResponseMessage, replicaService } from '../../../protocol/grpc/replica-codec.ts'
+import { replicaService } from '../../../protocol/grpc/replica-codec.ts'
 import type { TlsClient } from '../../../runtime/tls-client.ts'
 import type { ReplicaStream, ReplicaStreamEvents } from './replica-fetcher.ts'
 
@@ -21,13 +21,9 @@ export interface NodeCredentials {
   readonly tls: TlsClient | undefined
 }
 
-/** Unlike gRPC, a direct stream keeps no reference to a message that it has delivered. */
 const CODEC = {
   requestSerialize: replicaService.fetch.requestSerialize,
-  responseDeserialize(message: Buffer): ReplicaFetchResponseMessage {
-    freeAfterEviction(message)
-    return replicaService.fetch.responseDeserialize(message)
-  },
+  responseDeserialize: (message: Buffer) => ({ message, response: replicaService.fetch.responseDeserialize(message) }),
 }
 
 export function openDirectStream(
@@ -53,12 +49,14 @@ export function openDirectStream(
     nodeProof: proof,
     tls,
     codec: CODEC,
+    allocate: allocateMessage,
     watch: watchRulesOf(CHANNEL_OPTIONS),
     maxBytes: CHANNEL_OPTIONS['grpc.max_receive_message_length'] as number,
     events: {
-      message: (response) => {
+      message: ({ message, response }) => {
         unanswered = undefined
         events.received(response)
+        releaseMessage(message)
       },
       // A leader that is starting or stopping sends a retriable error. The fetcher's next stream is then direct again.
       closed: (error) => (unanswered !== undefined && (isUnreachable || !error.retriable) ? fallBack() : events.broken(error)),

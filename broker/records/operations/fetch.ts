@@ -28,6 +28,7 @@ import {
 } from '../../../log/transactions/committed-reads.ts'
 import { readBatchSize, readLastOffset, readLeaderEpoch } from '../../../protocol/records/batch-header.ts'
 import { detachSlice, totalBytes } from '../../../protocol/bytes/buffers.ts'
+import { Loan } from '../../../protocol/bytes/message-pool.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { gapAt } from '../../../protocol/records/offset-gaps.ts'
 import type { Access } from '../../access/access.ts'
@@ -146,6 +147,8 @@ export interface FetchResponse {
   readonly bytes: number
   /** If true, another response follows, which continues each partition at its `highWatermark`. */
   readonly isPushed?: boolean
+  /** Holds the memory of the batches. The caller may end it once the response has been written. */
+  readonly loan?: Loan
 }
 
 /** A fetch in progress. */
@@ -185,6 +188,8 @@ class FetchOperation implements PendingFetch {
   /** The partitions of the current read. */
   #partitions: readonly FetchPartition[]
   #parked: ParkedFetch | undefined
+  /** Holds the cached batches that have been read, until they are discarded or become a response. */
+  readonly #loan = new Loan()
   /** Bytes that the caller's quota currently allows. At 0, not even a first batch is returned. */
   #quotaBytes = Number.POSITIVE_INFINITY
   /** The downloads from the archive that the current read waits for. Undefined if there are none. */
@@ -316,7 +321,9 @@ class FetchOperation implements PendingFetch {
       const preferredReplica = this.#rack?.redirect(partition, entry, endOffset)
       if (preferredReplica !== undefined) return { ...resultOf(partition, endOffset, []), preferredReplica }
       if (entry.offset >= endOffset || (budgetBytes <= 0 && !isFirst)) return resultOf(partition, endOffset, [])
-      const read = entry.isSuspect ? undefined : readCachedWithAborted(this.#logOf(partition), entry.offset, budgetBytes, endOffset)
+      const read = entry.isSuspect
+        ? undefined
+        : readCachedWithAborted(this.#logOf(partition), entry.offset, budgetBytes, endOffset, this.#loan)
       return read && this.#resultOf(partition, read, budgetBytes, isFirst)
     } catch (error) {
       return failedResult(entry, TidemarkError.from(error))
@@ -462,6 +469,7 @@ class FetchOperation implements PendingFetch {
    * would retain the read results while the fetch is parked.
    */
   #park(places: readonly ParkingPlace[], missingBytes: number, untilMs: number): void {
+    this.#loan.end()
     this.#parked = this.#broker.purgatory.park(places, missingBytes, untilMs, () => {
       this.#parked = undefined
       // One fsync or follower report commits records in many partitions. Let them all reach the same response.
@@ -501,11 +509,14 @@ class FetchOperation implements PendingFetch {
   #respond(results: FetchResult[], bytes: number, isPushed = false): void {
     this.#isDone = !isPushed
     this.#detachBatches(results)
+    const loan = new Loan()
+    for (const { batches } of results) for (const { buffer } of batches) loan.add(buffer)
+    this.#loan.end()
     this.#memory.take(bytes)
     this.#broker.counters.fetchedBytes += bytes
     this.#broker.quotas.count('consumer_byte_rate', this.#context, bytes)
     if (this.#rack !== undefined) this.#settleFollowerReads(this.#rack, results)
-    this.#done({ results, bytes, isPushed })
+    this.#done({ results, bytes, isPushed, loan })
   }
 
   /** Cached batches are slices of larger messages, which a stalled consumer would keep in memory without being charged for them. */

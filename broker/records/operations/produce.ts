@@ -8,6 +8,7 @@
  */
 import { isReservedTopic } from '../../../controller/metadata/lookup.ts'
 import { checkTimestampUnit } from '../../../log/append-checks.ts'
+import { releaseMessage } from '../../../protocol/bytes/message-pool.ts'
 import { hasNodeProducerId, isTransactionalBatch } from '../../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { AUDIT_TOPIC } from '../../../protocol/naming/internal-topics.ts'
@@ -70,6 +71,8 @@ export interface ProduceRequest {
   readonly needsRegistration?: boolean
   /** Refuse a batch with `BUSY` instead of letting it wait for the schema registry, because the caller's checks would be outdated. */
   readonly isImmediate?: boolean
+  /** True if the batches are slices of one received message, which the caller no longer uses once all of them have succeeded. */
+  readonly releasesMessage?: boolean
 }
 
 export interface ProduceResult {
@@ -120,6 +123,9 @@ export function produce(
     if (--openCount > 0) return
     broker.counters.produceLatency.observe(broker.runtime.clock.monotonic() - startedMs)
     done(results)
+    // A failed batch may still be read, to explain its error.
+    if (request.releasesMessage === true && results.every(({ error }) => error === undefined))
+      releaseMessage((partitions[index] as ProducePartition).batch)
   }
   if (partitions.length === 0) {
     done(results)

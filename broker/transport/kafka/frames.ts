@@ -1,4 +1,5 @@
 /** Kafka framing: a 4-byte length followed by a request or a response. */
+import { allocateMessage } from '../../../protocol/bytes/message-pool.ts'
 import { FrameReader as Reader } from '../../../protocol/grpc/frame-reader.ts'
 import { codecOf, type Draft, type Fields } from './schema.ts'
 import { malformed, WireReader, WireWriter } from './wire.ts'
@@ -22,7 +23,7 @@ export class FrameReader extends Reader {
       if (bytes >= min && bytes <= max) return bytes
       throw malformed(`the request size is ${bytes} bytes, expected ${min} to ${max}`)
     }
-    super({ headerBytes: LENGTH_BYTES, lengthIn, hasRoom })
+    super({ headerBytes: LENGTH_BYTES, lengthIn, hasRoom, allocate: allocateMessage })
   }
 }
 

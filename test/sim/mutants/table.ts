@@ -237,8 +237,8 @@ export const MUTANTS: readonly Mutant[] = [
     id: 'M29',
     what: 'consumers read beyond the high watermark',
     file: 'broker/records/operations/fetch.ts',
-    find: 'entry.offset, budgetBytes, endOffset)',
-    replace: 'entry.offset, budgetBytes, partition.log.logEndOffset)',
+    find: 'entry.offset, budgetBytes, endOffset,',
+    replace: 'entry.offset, budgetBytes, partition.log.logEndOffset,',
     tests: ['test/sim/scenarios/transactions.test.ts'],
   },
   {

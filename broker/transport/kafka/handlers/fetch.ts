@@ -110,7 +110,9 @@ export function handleFetch(call: KafkaCall, request: Request): PendingResponse<
     cancel: () => pending?.cancel(),
     sent(wasWritten) {
       call.memory.release(sent.bytes)
-      if (wasWritten) for (const { batches } of sent.results) for (const batch of batches) freeRead(batch)
+      if (!wasWritten) return
+      for (const { batches } of sent.results) for (const batch of batches) freeRead(batch)
+      sent.loan?.end()
     },
   }
 }

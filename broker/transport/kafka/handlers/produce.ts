@@ -96,7 +96,16 @@ export function handleProduce(call: KafkaCall, request: Request): PendingRespons
       produce(
         call.context,
         call.broker,
-        { acks, timeoutMs, partitions: entries, hasWaited: true, allowsAnyTimeUnit: true, firstBatches, needsRegistration: true },
+        {
+          acks,
+          timeoutMs,
+          partitions: entries,
+          hasWaited: true,
+          allowsAnyTimeUnit: true,
+          firstBatches,
+          needsRegistration: true,
+          releasesMessage: true,
+        },
         respond,
       )
     } catch (error) {
