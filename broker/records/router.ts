@@ -13,8 +13,6 @@
  * - An error has no leader hint. The hint is about the partition of the routed call, which may not be the one that the client requested.
  */
 import type { MetadataView } from '../../controller/feed/metadata-view.ts'
-import { CATCH_UP_MS } from '../../controller/liveness/node-conditions.ts'
-import { allBrokers } from '../../controller/metadata/lookup.ts'
 import { TidemarkError, withOutcome, withoutHint } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/naming/ids.ts'
 import { isInternalTopic } from '../../protocol/naming/internal-topics.ts'
@@ -218,31 +216,6 @@ export class Router {
   explain(target: TopicPartition, error: TidemarkError): TidemarkError {
     const isUnknown = error.code === 'UNKNOWN_TOPIC' || error.code === 'UNKNOWN_PARTITION'
     return isUnknown && !isInternalTopic(target.topic) && this.#leaderOf(target) !== undefined ? noLeader(target) : error
-  }
-
-  /** Makes a node catch up with the creation of these topics, and returns those that it may still not know. Never rejects. */
-  async unknownTo<Topic extends { readonly name: string; readonly topicId: string }>(
-    nodeId: number,
-    topics: readonly Topic[],
-  ): Promise<readonly Topic[]> {
-    const target = { kind: 'earliest' } as const
-    const lookups = topics.map(({ name, topicId }) => ({ topic: name, topicId, partition: 0, leaderEpoch: undefined, target }))
-    const results = await this.toNode(THIS_NODE, nodeId, {
-      kind: 'read',
-      timeoutMs: CATCH_UP_MS,
-      local: () => [],
-      remote: (node) => node.listOffsets(lookups),
-    }).catch(() => undefined)
-    return topics.filter((_, at) => results === undefined || results[at]?.error?.code === 'UNAVAILABLE')
-  }
-
-  /** Resolves when every node that responds in time has applied the committed metadata, such as a pause. Never rejects. */
-  async spreadMetadata(): Promise<void> {
-    const request = { topics: [], create: [], all: false, current: true, maxWaitMs: 0, afterVersion: 0 }
-    const nodes = allBrokers(this.#parts.view.image).filter(({ fenced }) => !fenced)
-    await Promise.allSettled(
-      nodes.map(({ nodeId }) => this.callNode(THIS_NODE, nodeId, 'Cluster/DescribeTopics', request, { timeoutMs: CATCH_UP_MS })),
-    )
   }
 
   /** Called at shutdown to prevent further retries. */
