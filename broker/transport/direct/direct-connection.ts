@@ -7,6 +7,7 @@
  */
 import type net from 'node:net'
 import type * as grpc from '@grpc/grpc-js'
+import { allocateMessage } from '../../../protocol/bytes/message-pool.ts'
 import { QueuesService } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { otherClusterError } from '../../../protocol/grpc/cluster-id.ts'
 import { DIRECT_PREFACE, type DirectMethod, EMPTY_MESSAGE, errorFrame, messageFrame } from '../../../protocol/grpc/direct-stream.ts'
@@ -80,6 +81,7 @@ export class DirectConnection {
     this.#arrivedAt = listenerIndex
     const bytesMax = (): number => (this.#request === undefined ? OPENING_BYTES_MAX : limits.requestBytesMax)
     this.#reader = new MessageReader({
+      allocate: allocateMessage,
       get maxBytes() {
         return bytesMax()
       },

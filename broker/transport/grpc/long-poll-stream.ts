@@ -4,6 +4,7 @@
  * The node reads further requests only while fewer than `limits.requests_per_stream` are in flight. A request reads records from the log
  * only while the stream's memory budget for unsent responses is not exhausted. When the stream ends or fails, all its memory is released.
  */
+import type { Loan } from '../../../protocol/bytes/message-pool.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import { isPushed } from '../../../protocol/grpc/message-stream.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -22,9 +23,10 @@ export interface InFlightRequest {
 export interface Responder<Response> {
   /**
    * Sends the response. `bytes` is the amount reserved for it in the budget for unsent responses, which the responder then releases.
-   * `decodedBytes` is the size of its decoded records, which counts against `limits.read_memory` until the response is sent.
+   * `decodedBytes` is the size of its decoded records, which counts against `limits.read_memory` until the response is sent. The
+   * `loan` of its batches ends at that time too.
    */
-  respond(response: Response, bytes: number, decodedBytes?: number): void
+  respond(response: Response, bytes: number, decodedBytes?: number, loan?: Loan): void
   fail(error: TidemarkError): void
 }
 
@@ -85,9 +87,9 @@ export class LongPollStream<Request, Response> {
       if (state.pending !== undefined && this.#pending.delete(state.pending) && this.#pending.size === limit - 1) this.#call.resume()
     }
     state.pending = this.#handle(this.#call.context, this.#broker, this.#memory, request, {
-      respond: (response, bytes, decodedBytes = 0) => {
+      respond: (response, bytes, decodedBytes = 0, loan) => {
         if (!isPushed(response)) complete()
-        this.#send(response, bytes, decodedBytes)
+        this.#send(response, bytes, decodedBytes, loan)
       },
       fail: (error) => {
         complete()
@@ -99,7 +101,7 @@ export class LongPollStream<Request, Response> {
     if (this.#pending.size >= limit) this.#call.pause()
   }
 
-  #send(response: Response, bytes: number, decodedBytes: number): void {
+  #send(response: Response, bytes: number, decodedBytes: number, loan: Loan | undefined): void {
     this.#unsentBytes += bytes
     if (this.#isAbandoned) {
       this.#sent(bytes)
@@ -108,6 +110,7 @@ export class LongPollStream<Request, Response> {
     this.#countDecoded(decodedBytes)
     this.#call.send(response, () => {
       if (this.#isAbandoned) return
+      loan?.end()
       this.#countDecoded(-decodedBytes)
       this.#sent(bytes)
     })

@@ -32,8 +32,8 @@ function handleFetch(
 ): PendingFetch | undefined {
   const { correlationId } = message // so that a parked fetch does not retain the whole message
   try {
-    return fetch(context, broker, memory, decodeFetchRequest(message, push), ({ results, bytes, isPushed }) =>
-      respond(encodeFetchResults(correlationId, results, isPushed), bytes),
+    return fetch(context, broker, memory, decodeFetchRequest(message, push), ({ results, bytes, isPushed, loan }) =>
+      respond(encodeFetchResults(correlationId, results, isPushed), bytes, 0, loan),
     )
   } catch (error) {
     fail(TidemarkError.from(error))

@@ -75,7 +75,8 @@ export function handleProduce(
 ): void {
   const { correlationId } = message
   try {
-    produce(context, broker, decodeProduceRequest(message), (results) => respond(encodeProduceResults(correlationId, results)))
+    const request = { ...decodeProduceRequest(message), releasesMessage: true }
+    produce(context, broker, request, (results) => respond(encodeProduceResults(correlationId, results)))
   } catch (error) {
     fail(TidemarkError.from(error))
   }

@@ -53,7 +53,7 @@ export function serveFollower(broker: Broker, call: StreamCall<ReplicaFetchReque
     }
     const fetch = replicaFetch(context, broker, sessions, message, (result) => {
       inFlight.delete(message)
-      if (!isClosed) call.send(encodeReplicaFetchResponse(message.correlationId, result))
+      if (!isClosed) call.send(encodeReplicaFetchResponse(message.correlationId, result), () => result.loan?.end())
     })
     if (fetch === undefined) return
     inFlight.set(message, fetch)
