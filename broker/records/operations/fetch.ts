@@ -34,6 +34,7 @@ import { gapAt } from '../../../protocol/records/offset-gaps.ts'
 import type { Access } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
+import { overtakenError } from '../../membership/metadata-catch-up.ts'
 import { markerIfEmpty } from '../../partitions/gap-batches.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import { readErrorOf } from '../../partitions/log-reads.ts'
@@ -42,7 +43,8 @@ import type { ParkedFetch, ParkingPlace } from '../../partitions/purgatory.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { RACK_REVIEW_MS, type RackDeps, RackFetch } from '../rack-fetch.ts'
 
-export type FetchDeps = RackDeps & Pick<PartitionServices, 'catchUp' | 'checkServing' | 'counters' | 'partitions' | 'purgatory' | 'quotas'>
+export type FetchDeps = RackDeps &
+  Pick<PartitionServices, 'catchUp' | 'checkServing' | 'counters' | 'isOvertaken' | 'partitions' | 'purgatory' | 'quotas'>
 
 /** The response size for requests without `maxBytes`. By default, gRPC clients reject messages larger than 4 MiB. */
 const DEFAULT_RESPONSE_BYTES = 3 * 1024 * 1024
@@ -311,6 +313,7 @@ class FetchOperation implements PendingFetch {
     try {
       // Authorize on every read, because the permission may have been revoked while the fetch was parked.
       this.#context.access.check('read', 'topic', entry.topic)
+      if (this.#broker.isOvertaken()) throw overtakenError()
       const partition = this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId)
       if (this.#rack?.admit(partition, entry) !== true) partition.checkLeadership(entry.leaderEpoch)
       partition.checkWatermarkKnown()

@@ -15,6 +15,7 @@ import { AUDIT_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { isCompacted } from '../../../protocol/settings/topic-config.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { overtakenError } from '../../membership/metadata-catch-up.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import type { AppendOrder } from '../append-order.ts'
@@ -29,7 +30,7 @@ export type ProduceDeps = BacklogCheckDeps &
   QueueDeletionDeps &
   SchemaCheckDeps & { readonly appendOrder: AppendOrder } & Pick<
     PartitionServices,
-    'checkServing' | 'counters' | 'partitions' | 'produceBudget' | 'producerIds' | 'quotas' | 'runtime' | 'view'
+    'checkServing' | 'counters' | 'isOvertaken' | 'partitions' | 'produceBudget' | 'producerIds' | 'quotas' | 'runtime' | 'view'
   >
 
 export type Acks = 'all' | 'leader' | 'none'
@@ -204,6 +205,7 @@ function appendOne(
     // Clients may not use the producer ids reserved for nodes. A forwarded batch may, because it is always built by a node, never by a
     // client.
     if (hasNodeProducerId(entry.batch) && !isFromNode && !context.isForwarded) throw reservedProducerId()
+    if (broker.isOvertaken()) throw overtakenError()
     partition = broker.partitions.find(entry.topic, entry.partition, entry.topicId)
     partition.checkLeadership(entry.leaderEpoch)
     if (acks === 'all') partition.checkEnoughReplicas()
