@@ -4,6 +4,7 @@
  *   npm run bench                    all benchmarks, about half an hour
  *   npm run bench -- produce         only those with this word in their name
  *   npm run bench -- --json out.json
+ *   npm run bench -- interfaces      each feature through each of its interfaces; see `interfaces/main.ts`
  *   npm run bench -- --publish       those of docs/reference/performance.md; see `publish.ts`
  *
  * Each benchmark measures a baseline in the same run and prints the ratio, which varies less between machines than absolute values.
@@ -77,22 +78,30 @@ const CASES: readonly Case[] = [
   manyPartitions,
 ]
 
-const { values, positionals } = flagsOf({ options: { json: { type: 'string' }, publish: { type: 'boolean' } }, allowPositionals: true })
-if (values.publish === true && positionals.length > 0) refuse('--publish runs a fixed set of benchmarks, and takes no names')
-const chosen = (values.publish === true ? PUBLISHED : CASES).filter(
-  ({ name }) => positionals.length === 0 || positionals.some((word) => name.includes(word)),
-)
-if (chosen.length === 0) refuse(`no benchmark matches; the benchmarks are: ${CASES.map(({ name }) => name).join('; ')}`)
-const report = beginReport()
-const results: Result[] = []
-console.log(`${report.heading}\n`)
-for (const { name, run } of chosen) {
-  process.stderr.write(`${name} …\n`)
-  for (const result of await run()) {
-    results.push(result)
-    console.log(line(result))
+if (process.argv[2] === 'interfaces') {
+  // Loaded here, so that its clients do not add to the heap of the other benchmarks.
+  const { compareInterfaces } = await import('./interfaces/main.ts')
+  await compareInterfaces(process.argv.slice(3))
+} else await runCases()
+
+async function runCases(): Promise<void> {
+  const { values, positionals } = flagsOf({ options: { json: { type: 'string' }, publish: { type: 'boolean' } }, allowPositionals: true })
+  if (values.publish === true && positionals.length > 0) refuse('--publish runs a fixed set of benchmarks, and takes no names')
+  const chosen = (values.publish === true ? PUBLISHED : CASES).filter(
+    ({ name }) => positionals.length === 0 || positionals.some((word) => name.includes(word)),
+  )
+  if (chosen.length === 0) refuse(`no benchmark matches; the benchmarks are: ${CASES.map(({ name }) => name).join('; ')}`)
+  const report = beginReport()
+  const results: Result[] = []
+  console.log(`${report.heading}\n`)
+  for (const { name, run } of chosen) {
+    process.stderr.write(`${name} …\n`)
+    for (const result of await run()) {
+      results.push(result)
+      console.log(line(result))
+    }
   }
+  const found = report.finish({ results })
+  console.log(`\n${table(results)}`)
+  saveReport('nodes', found, values)
 }
-const found = report.finish({ results })
-console.log(`\n${table(results)}`)
-saveReport('nodes', found, values)
