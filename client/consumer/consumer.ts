@@ -9,7 +9,7 @@ import type { ConsumerOptions, Message, PartitionLag, PartitionPosition, Positio
 import { type MessageBatch, streamOf } from './messages.ts'
 import { PartitionFetch } from './partition-fetch.ts'
 import { checkPosition, type PartitionRange, planReading, unreadCounts } from './positions.ts'
-import { portionsOf, Reader, type TakenBatch } from './reader.ts'
+import { portionsOf, Reader, type ReadOptions, type TakenBatch } from './reader.ts'
 import { type ConsumerSettings, consumerSettings } from './settings.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
 import { withJson } from '../json-form.ts'
@@ -66,9 +66,12 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
     }
   }
 
-  /** Yields messages in the batches in which they were stored. This is the fastest way to read. */
+  /**
+   * Yields batches of one partition's messages. Small stored batches that were fetched together are joined, up to 500 messages. This is the
+   * fastest way to read.
+   */
   async *batches(): AsyncGenerator<MessageBatch<K, V>, void, undefined> {
-    for await (const taken of this.#batches()) {
+    for await (const taken of this.#batches({ joins: true })) {
       for (const { batch, handleUndecodable } of portionsOf(taken)) {
         if (!this.#reader.isCurrent(taken)) break
         if (handleUndecodable !== undefined) await handleUndecodable()
@@ -184,20 +187,20 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
     }
   }
 
-  async *#batches(): AsyncGenerator<TakenBatch<K, V>, void, undefined> {
+  async *#batches(options?: ReadOptions): AsyncGenerator<TakenBatch<K, V>, void, undefined> {
     try {
-      for (let taken = await this.#first(); taken !== undefined; taken = await this.#reader.next(this.#isAtEnd)) yield taken
+      for (let taken = await this.#first(options); taken !== undefined; taken = await this.#reader.next(this.#isAtEnd, options)) yield taken
     } finally {
       await this.close()
     }
   }
 
-  async #first(): Promise<TakenBatch<K, V> | undefined> {
+  async #first(options?: ReadOptions): Promise<TakenBatch<K, V> | undefined> {
     // Ignore start-up errors caused by closing the consumer.
     await this.#start().catch((error: unknown) => {
       if (!this.#reader.isClosed) throw error
     })
-    return this.#reader.next(this.#isAtEnd)
+    return this.#reader.next(this.#isAtEnd, options)
   }
 
   #start(): Promise<void> {

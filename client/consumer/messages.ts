@@ -131,6 +131,17 @@ export async function decodeBatch<K, V>(
   return { messages, undecodable, restOffset }
 }
 
+/** Joins consecutive batches that are completely decoded. */
+export function joinDecoded<K, V>(batches: readonly Decoded<K, V>[]): Decoded<K, V> {
+  const messages: Message<K, V>[] = []
+  const undecodable = new Map<Message<K, V>, UndecodableHandler>()
+  for (const batch of batches) {
+    messages.push(...batch.messages)
+    for (const [message, handle] of batch.undecodable) undecodable.set(message, handle)
+  }
+  return { messages, undecodable, restOffset: undefined }
+}
+
 function withSkipAdvice(error: TidemarkError, record: RecordPlace): TidemarkError {
   const { code, message, cause, outcome } = error
   if (code !== 'SERIALIZATION_FAILED') return error

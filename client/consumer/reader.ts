@@ -3,7 +3,7 @@
  *
  * Records are ordered within a partition. Partitions are served round-robin, one batch at a time, and can be added or removed at any time.
  */
-import { readLastOffset, readLeaderEpoch } from '../../protocol/records/batch-header.ts'
+import { readLastOffset, readLeaderEpoch, readRecordCount } from '../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/naming/ids.ts'
 import { offsetAsBigInt } from '../../protocol/records/offset-bigint.ts'
@@ -15,11 +15,15 @@ import { isSchemaMissing, usesContext } from '../serialization.ts'
 import type { TopicRef } from '../topic.ts'
 import type { Message, PartitionPosition, PositionLike } from '../types.ts'
 import { Fetcher } from './fetcher.ts'
-import { decodeBatch, type Decoded, type MessageBatch, type UndecodableHandler, scannerOf } from './messages.ts'
+import { decodeBatch, type Decoded, joinDecoded, type MessageBatch, type UndecodableHandler, scannerOf } from './messages.ts'
 import type { FetchedBatch, PartitionFetch } from './partition-fetch.ts'
 import { listOffsets, EARLIEST, LATEST, toReadOffset } from './positions.ts'
 import type { ConsumerSettings } from './settings.ts'
 import { emptyWithJson, withJson } from '../json-form.ts'
+
+/** Stored batches are joined up to this many records, and to about this size. */
+const JOINED_RECORDS_MAX = 500
+const JOINED_BYTES = 256 * 1024
 
 /** A decoded batch, with the partition and the raw batch that it came from. */
 export interface TakenBatch<K, V> {
@@ -31,6 +35,7 @@ export interface TakenBatch<K, V> {
   /** The offset at which the partition continues. Compaction or a filter can leave a gap between the last message and this offset. */
   readonly nextOffset: number
   readonly leaderEpoch: number
+  /** The first stored batch, if several were joined. */
   readonly raw: FetchedBatch
 }
 
@@ -46,11 +51,21 @@ export interface ReaderOptions<K, V> {
   readonly beforeReset?: (partition: PartitionFetch, offset: number) => Promise<void>
 }
 
+export interface ReadOptions {
+  /** Whether the application can accept a batch from this partition now. Default: always. */
+  readonly canAccept?: (partition: PartitionFetch) => boolean
+  /** Joins small stored batches that are already fetched. The result must be delivered as a whole, not through `messagesOf`. */
+  readonly joins?: boolean
+}
+
+interface DecodedBatch<K, V> extends Decoded<K, V> {
+  readonly raw: FetchedBatch
+}
+
 /** A pending call to `next`. */
 interface PendingRead {
   /** Monotonic time at which the call started. */
   readonly sinceMs: number
-  /** Whether the application can accept a batch from this partition now. */
   readonly canAccept: (partition: PartitionFetch) => boolean
 }
 
@@ -125,7 +140,7 @@ export class Reader<K, V> {
    * Returns the next batch from a partition for which `canAccept` is true. Returns undefined once the reader is closed, or if no batch is
    * available and `isDone` returns true. Throws if the reader has failed.
    */
-  async next(isDone: () => boolean, canAccept: (partition: PartitionFetch) => boolean = () => true): Promise<TakenBatch<K, V> | undefined> {
+  async next(isDone: () => boolean, { canAccept = () => true, joins = false }: ReadOptions = {}): Promise<TakenBatch<K, V> | undefined> {
     this.#pendingRead = { sinceMs: this.#client.runtime.clock.monotonic(), canAccept }
     try {
       for (;;) {
@@ -133,7 +148,7 @@ export class Reader<K, V> {
         if (this.#isClosed) return undefined
         const partition = this.#nextPartition(canAccept)
         if (partition !== undefined) {
-          const taken = await this.#take(partition)
+          const taken = await this.#take(partition, joins)
           if (taken !== undefined) return taken
           continue
         }
@@ -279,7 +294,7 @@ export class Reader<K, V> {
    * Removes the partition's next batch from the buffer and decodes it. Returns undefined if the batch was invalidated or its partition was
    * paused in the meantime, or if the batch is corrupt and is being refetched, or if a schema is missing.
    */
-  async #take(partition: PartitionFetch): Promise<TakenBatch<K, V> | undefined> {
+  async #take(partition: PartitionFetch, joins: boolean): Promise<TakenBatch<K, V> | undefined> {
     const { topic, generation } = partition
     const raw = partition.buffered.shift()
     if (raw === undefined) throw new TidemarkError('INTERNAL', 'the selected partition has no buffered batch')
@@ -289,19 +304,25 @@ export class Reader<K, V> {
       if (isSchemaMissing(error)) this.#retryLater(partition, raw, error)
       else if (error.code !== 'CANCELLED' || !this.#ended.signal.aborted) this.#fetcher.refetchCorrupt(partition, raw.from, error)
     })
+    const mayJoin = joins && decoded !== undefined && decoded.restOffset === undefined && partition.buffered.length > 0
+    const ahead = mayJoin ? await this.#decodeAhead(partition, raw, decoded) : []
     if (this.#client.slice.isSpent()) await this.#client.slice.next()
     if (decoded === undefined || !this.isCurrent({ partition, generation })) return undefined
     if (partition.isPaused || this.#isHeld) {
       this.#fetcher.putBack(raw, partition, raw.from)
       return undefined
     }
-    const { messages, undecodable, restOffset } = decoded
+    // A reset of the position may have discarded some of them.
+    const joined = ahead.filter((next, at) => partition.buffered[at] === next.raw)
+    for (const next of partition.buffered.splice(0, joined.length)) this.#fetcher.release(next, partition)
+    const { messages, undecodable, restOffset } = joined.length === 0 ? decoded : joinDecoded([decoded, ...joined])
+    const { buffer: last } = joined.at(-1)?.raw ?? raw
     if (restOffset !== undefined) {
       this.#fetcher.putBack(raw, partition, restOffset)
       // Keep this partition first, to limit the number of partially decompressed batches.
       this.#partitions.sort((a, b) => Number(b === partition) - Number(a === partition))
     }
-    const lastOffset = restOffset === undefined ? readLastOffset(raw.buffer) : restOffset - 1
+    const lastOffset = restOffset === undefined ? readLastOffset(last) : restOffset - 1
     partition.advancePast(lastOffset)
     partition.progressMs = this.#client.runtime.clock.monotonic()
     const batch = emptyWithJson<MessageBatch<K, V>>()
@@ -310,7 +331,27 @@ export class Reader<K, V> {
     batch.messages = messages
     batch.highWatermark = offsetAsBigInt(partition.highWatermark)
     const nextOffset = Math.min(lastOffset + 1, partition.endOffset)
-    return { partition, generation, batch, undecodable, nextOffset, leaderEpoch: readLeaderEpoch(raw.buffer), raw }
+    return { partition, generation, batch, undecodable, nextOffset, leaderEpoch: readLeaderEpoch(last), raw }
+  }
+
+  /**
+   * Decodes the buffered batches that can be joined to `first`, and leaves them in the buffer. Stops before one that cannot be decoded
+   * completely. Its error is handled when it is taken, after the earlier messages have been delivered.
+   */
+  async #decodeAhead(partition: PartitionFetch, first: FetchedBatch, decodedFirst: Decoded<K, V>): Promise<DecodedBatch<K, V>[]> {
+    const ahead: DecodedBatch<K, V>[] = []
+    let [recordCount, bytes, previous] = [readRecordCount(first.buffer), 0, decodedFirst]
+    for (const raw of partition.buffered) {
+      recordCount += readRecordCount(raw.buffer)
+      if (recordCount > JOINED_RECORDS_MAX) break
+      for (const message of previous.messages) bytes += (message.rawKey?.length ?? 0) + (message.raw?.length ?? 0)
+      if (bytes + raw.buffer.length > JOINED_BYTES) break
+      const decoded = await this.#decode(partition, raw).catch(() => undefined)
+      if (decoded === undefined || decoded.restOffset !== undefined) break
+      ahead.push({ raw, ...decoded })
+      previous = decoded
+    }
+    return ahead
   }
 
   /** Returns a batch whose schema is missing to the buffer. The other partitions continue during the backoff. */

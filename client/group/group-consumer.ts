@@ -10,7 +10,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/naming/ids.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { type MessageBatch, streamOf } from '../consumer/messages.ts'
-import { portionsOf, type TakenBatch } from '../consumer/reader.ts'
+import { portionsOf, type ReadOptions, type TakenBatch } from '../consumer/reader.ts'
 import type { GroupCalls } from '../group-calls.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import type { ReadTopic } from '../topic.ts'
@@ -116,9 +116,12 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
     }
   }
 
-  /** Iterates over messages in the batches in which they were stored. Requesting the next batch marks the previous one as done. */
+  /**
+   * Iterates over batches of one partition's messages. Small stored batches that were fetched together are joined, up to 500 messages.
+   * Requesting the next batch marks the previous one as done.
+   */
   async *batches(): AsyncGenerator<GroupBatch<K, V>, void, undefined> {
-    for await (const { taken, assigned } of this.#fetchedBatches()) {
+    for await (const { taken, assigned } of this.#fetchedBatches({ joins: true })) {
       for (const { batch, handleUndecodable, nextOffset } of portionsOf(taken)) {
         const work = await this.#beginWork(taken, assigned, nextOffset)
         if (work === undefined) break
@@ -238,11 +241,13 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
     return this.close()
   }
 
-  async *#fetchedBatches(): AsyncGenerator<{ readonly taken: TakenBatch<K, V>; readonly assigned: PartitionState }, void, undefined> {
+  async *#fetchedBatches(
+    options?: ReadOptions,
+  ): AsyncGenerator<{ readonly taken: TakenBatch<K, V>; readonly assigned: PartitionState }, void, undefined> {
     if (this.#settings.isTransactional) throw transactionalUsageError('iteration')
     try {
       await this.#client.tracing.detached(() => this.#start('manual'))
-      for (let next = await this.#session.next(); next !== undefined; next = await this.#session.next()) yield next
+      for (let next = await this.#session.next(options); next !== undefined; next = await this.#session.next(options)) yield next
     } finally {
       // Leaving the loop does not mark the last message as done.
       if (this.#inFlight !== undefined) this.#session.abandon(this.#inFlight)

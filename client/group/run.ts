@@ -85,13 +85,14 @@ export async function runHandler<K, V>(
     (ordering === 'key'
       ? pool.waitingCount < concurrency * WAITING_PER_HANDLER
       : pool.keyCount < concurrency && !pool.hasKey(partitionOrderingKey(fetch)))
+  const reading = { canAccept: hasCapacityFor }
   let unkeyedCount = 0
   const orderingKeyOf = (assigned: PartitionState, { rawKey }: Message<K, V>): string => {
     if (ordering === 'partition') return partitionOrderingKey(assigned)
     return rawKey === null ? `any ${unkeyedCount++}` : `${assigned.key} ${rawKey.toString('latin1')}`
   }
   try {
-    for (let next = await session.next(hasCapacityFor); next !== undefined; next = await session.next(hasCapacityFor)) {
+    for (let next = await session.next(reading); next !== undefined; next = await session.next(reading)) {
       const { taken, assigned } = next
       // Skip a batch that a seek has invalidated. Its records would be tracked as pending work and never finish.
       if (!session.isCurrent(taken)) continue

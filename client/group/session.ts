@@ -10,9 +10,8 @@ import { nextTurn } from '../../runtime/turns.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { WATCH_EVERY_MS } from '../consumer/consumer.ts'
 import type { MessageBatch, UndecodableHandler } from '../consumer/messages.ts'
-import type { PartitionFetch } from '../consumer/partition-fetch.ts'
 import { toReadOffset } from '../consumer/positions.ts'
-import { Reader, type TakenBatch } from '../consumer/reader.ts'
+import { Reader, type ReadOptions, type TakenBatch } from '../consumer/reader.ts'
 import { GroupCalls } from '../group-calls.ts'
 import { CLAIMED, type ClaimedWork } from '../offset-stores/claim.ts'
 import { isInterruption } from '../reason.ts'
@@ -182,11 +181,9 @@ export class GroupSession<K, V> {
   }
 
   /** Returns the next batch of an assigned partition, or undefined after `close`. Throws the error that stopped the reader. */
-  async next(
-    isWanted?: (partition: PartitionFetch) => boolean,
-  ): Promise<{ taken: TakenBatch<K, V>; assigned: PartitionState } | undefined> {
+  async next(options?: ReadOptions): Promise<{ taken: TakenBatch<K, V>; assigned: PartitionState } | undefined> {
     for (;;) {
-      const taken = await this.reader.next(() => false, isWanted)
+      const taken = await this.reader.next(() => false, options)
       if (taken === undefined) return undefined
       const assigned = this.#assignment.of(taken.partition)
       if (assigned === undefined || !this.isCurrent(taken)) continue

@@ -125,13 +125,53 @@ describe('in a compacted log', () => {
   })
 })
 
+describe('batches()', () => {
+  const sizesOf = (batches: AsyncIterable<{ readonly messages: readonly unknown[] }>): Promise<number[]> =>
+    Array.fromAsync(batches, ({ messages }) => messages.length)
+
+  it('joins small stored batches up to 500 messages, and splits none', async () => {
+    for (const count of [1, 1, 298, 200, 1, 600, 2, 2]) broker.append('t', 0, await batchOf(numbers(count), 1000))
+    expect(await sizesOf(tm.consumer('t', { start: 'earliest', end: 'now' }).batches())).toEqual([500, 1, 600, 4])
+  })
+
+  it('limits the size of a joined batch', async () => {
+    for (let at = 0; at < 5; at++) broker.append('t', 0, await batchOf(['x'.repeat(100_000)], 1000))
+    expect(Math.max(...(await sizesOf(tm.consumer('t', { start: 'earliest', end: 'now' }).batches())))).toBe(2)
+  })
+
+  it.each([40, 42])('delivers the messages before an undecodable record at offset %i, and then fails', async (offset) => {
+    await fill()
+    const decode = (bytes: Buffer): string => (String(bytes) === String(offset) ? JSON.parse('{') : String(bytes))
+    const consumer = tm.consumer(topic('t', { value: { encode: (text: string) => Buffer.from(text), decode } }), { start: 'earliest' })
+    const seen: unknown[] = []
+    const error = await failureOf(Array.fromAsync(consumer.batches(), ({ messages }) => seen.push(...messages.map(({ value }) => value))))
+    expect([seen, error]).toMatchObject([numbers(offset), { code: 'SERIALIZATION_FAILED', offset: BigInt(offset) }])
+  })
+
+  it('neither loses nor repeats a message if the partition is paused while batches are being joined', async () => {
+    await fill()
+    let hasPaused = false
+    const decode = (bytes: Buffer): string => {
+      if (String(bytes) === '25' && !hasPaused) {
+        hasPaused = true
+        consumer.pause()
+        setImmediate(() => consumer.resume())
+      }
+      return String(bytes)
+    }
+    const Paused = topic('t', { value: { encode: (text: string) => Buffer.from(text), decode } })
+    const consumer = tm.consumer(Paused, { start: 'earliest', end: 'now' })
+    const batches = await Array.fromAsync(consumer.batches(), ({ messages }) => messages.map(({ value }) => value))
+    expect(batches).toEqual([numbers(100)])
+  })
+})
+
 describe('positions', () => {
   it('count delivered records, not prefetched ones', async () => {
     await fill()
     const consumer = tm.consumer('t', { start: 'earliest' })
     expect(await consumer.positions()).toEqual([{ topic: 't', partition: 0, offset: 0n }])
-    const batches = consumer.batches()
-    expect((await batches.next()).value?.messages).toHaveLength(10)
+    await take(consumer[Symbol.asyncIterator](), 10)
     await until(() => broker.parkedCount === 1)
     expect(await consumer.positions()).toEqual([{ topic: 't', partition: 0, offset: 10n }])
     expect(await consumer.lag()).toEqual([{ topic: 't', partition: 0, position: 10n, highWatermark: 100n, lag: 90n }])

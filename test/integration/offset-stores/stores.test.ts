@@ -148,11 +148,13 @@ describe.each(['SQLite', 'PostgreSQL'])('%s', (kind) => {
     const member = consumer()
     const results: boolean[] = []
     for await (const batch of member.batches()) {
+      // The first batch joins the two sends, and the third joins all three.
       results.push(await database.apply(batch))
+      if (results.length === 1) await send('ef')
       if (results.length === 2) member.seek({ topic: name, partition: 0, offset: 1n })
-      if (results.length === 4) break
+      if (results.length === 3) break
     }
-    expect([results, await applied(), await storedOffsets()]).toEqual([[true, true, false, false], 'abcd', [4]])
+    expect([results, await applied(), await storedOffsets()]).toEqual([[true, true, false], 'abcdef', [6]])
   })
 
   it('redelivers only the new records of a batch that is partly applied', async () => {
