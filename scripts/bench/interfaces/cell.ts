@@ -21,6 +21,7 @@ export interface Cell {
   readonly meter: Meter
 }
 
+export type Mode = 'singly' | 'bulk'
 export type FeatureName = 'write' | 'read' | 'filter' | 'group' | 'add' | 'work' | 'delay' | 'transaction' | 'copy'
 
 /** Does the work and reports it to the meter, until the cell is over. */
@@ -32,8 +33,10 @@ export interface Interface {
   readonly createTopic?: (port: number, topic: string) => Promise<unknown>
   /** The group of a topic's workers, if the interface prescribes one. */
   readonly groupOf?: (topic: string) => string
-  /** Returns true if the interface has no way to do a feature one record at a time. */
-  readonly isBulkOnly?: (feature: FeatureName) => boolean
+  /** The features that the interface can do only singly or only in bulk. */
+  readonly onlyMode?: Readonly<Partial<Record<FeatureName, Mode>>>
+  /** Returns true if a cell starts a process for each record or transaction, which takes longer than the work. */
+  readonly startsProcesses?: (feature: FeatureName, mode: Mode) => boolean
   /** True if workers get no confirmation of their acknowledgements. */
   readonly hasUnconfirmedAcks?: boolean
 }

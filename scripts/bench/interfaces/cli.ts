@@ -2,7 +2,8 @@
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { text } from 'node:stream/consumers'
-import { type Cell, DELAY_SECONDS, FILTER, type Interface, repeat } from './cell.ts'
+import { finished } from 'node:stream/promises'
+import { type Cell, DELAY_SECONDS, FILTER, type Interface, repeat, times, transactionTopics } from './cell.ts'
 
 type Child = ChildProcessWithoutNullStreams
 
@@ -18,14 +19,15 @@ async function run({ program, port, meter }: Cell, args: readonly string[], use:
   await Promise.all([use(child), succeeded])
 }
 
-function runPerRecord(cell: Cell, args: readonly string[]): Promise<void> {
-  const send = ({ stdin, stdout }: Child): Promise<unknown> => once(stdin.end(cell.value) && stdout.resume(), 'end')
-  return repeat(cell, () => run(cell, args, send).then(() => 1))
+function runRepeatedly(cell: Cell, args: readonly string[], count = 1): Promise<void> {
+  const input = times(count, () => cell.value.toString()).join('\n')
+  const send = ({ stdin, stdout }: Child): Promise<unknown> => Promise.all([finished(stdin.end(input)), text(stdout)])
+  return repeat(cell, () => run(cell, args, send).then(() => count))
 }
 
 async function produce(cell: Cell, ...flags: string[]): Promise<void> {
   const args = ['produce', cell.topic, '--quiet', ...flags]
-  if (!cell.isBulk) return runPerRecord(cell, args)
+  if (!cell.isBulk) return runRepeatedly(cell, args)
   // More than a pipe holds, so that the first write completes only when the command has started.
   const count = Math.ceil(1e6 / cell.value.length)
   const lines = Buffer.from(`${cell.value.toString()}\n`.repeat(count))
@@ -52,16 +54,18 @@ function consume(cell: Cell, ...flags: string[]): Promise<void> {
 }
 
 export const cli: Interface = {
-  isBulkOnly: (feature) => feature === 'group' || feature === 'transaction',
+  onlyMode: { group: 'bulk', add: 'singly' },
+  startsProcesses: (feature, mode) =>
+    ['work', 'transaction'].includes(feature) || (mode === 'singly' && !['read', 'filter'].includes(feature)),
   drivers: {
     write: (cell) => produce(cell),
     read: (cell) => consume(cell),
     filter: (cell) => consume(cell, '--filter', FILTER),
     group: (cell) => consume(cell, '--group', cell.group),
-    add: (cell) => (cell.isBulk ? produce(cell) : runPerRecord(cell, ['queue', 'add', cell.topic, '--group', cell.group, '--file', '-'])),
+    add: (cell) => runRepeatedly(cell, ['queue', 'add', cell.topic, '--group', cell.group, '--file', '-']),
     work: (cell) =>
       countOutput(cell, ['queue', 'work', cell.topic, '--group', cell.group, '-c', String(cell.lanes), '--', 'cat'], cell.value.length),
     delay: (cell) => produce(cell, '--delay', `${DELAY_SECONDS}s`),
-    transaction: (cell) => produce(cell, '--atomic'),
+    transaction: (cell) => runRepeatedly(cell, ['produce', cell.topic, '--atomic'], transactionTopics(cell).length),
   },
 }

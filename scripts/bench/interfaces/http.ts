@@ -95,7 +95,7 @@ async function readEvents(cell: Cell): Promise<void> {
   }
 }
 
-export const httpStream: Interface = { isBulkOnly: (feature) => feature === 'write', drivers: { write: upload, read: readEvents } }
+export const httpStream: Interface = { onlyMode: { write: 'bulk' }, drivers: { write: upload, read: readEvents } }
 
 interface SqsResponse {
   readonly Messages?: readonly { readonly ReceiptHandle: string; readonly Body: string }[]

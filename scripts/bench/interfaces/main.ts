@@ -41,6 +41,7 @@ interface Measured extends Measurement {
 
 interface Compared extends Measured {
   readonly row: string
+  readonly startsProcesses: boolean
   readonly best: Measured
 }
 
@@ -76,8 +77,8 @@ export async function compareInterfaces(args: readonly string[]): Promise<void> 
 function selectRows(words: readonly string[]): [Row, InterfaceName[]][] {
   const chosen = <T extends string>(all: readonly T[]): readonly T[] =>
     all.some((one) => words.includes(one)) ? all.filter((one) => words.includes(one)) : all
-  const supports = ({ drivers, isBulkOnly }: Interface, { feature, mode }: Row): boolean =>
-    feature in drivers && (mode === 'bulk' || isBulkOnly?.(feature) !== true)
+  const supports = ({ drivers, onlyMode }: Interface, { feature, mode }: Row): boolean =>
+    feature in drivers && (onlyMode?.[feature] ?? mode) === mode
   return chosen(DIMENSIONS.features)
     .flatMap((feature) => chosen(DIMENSIONS.sizes).flatMap((size) => chosen(DIMENSIONS.modes).map((mode) => ({ feature, size, mode }))))
     .map((row): [Row, InterfaceName[]] => [row, chosen(DIMENSIONS.interfaces).filter((name) => supports(INTERFACES[name], row))])
@@ -106,7 +107,7 @@ async function compareRow(bench: Bench, row: Row, names: readonly InterfaceName[
   return measured.map((cell) => {
     const best = measured.filter((other) => isWeak(cell) || !isWeak(other)).reduce((a, b) => (b.rate > a.rate ? b : a))
     console.log(`  ${cell.via.padEnd(12)}${show(cell.rate).padStart(8)} (${(cell.rate / best.rate).toFixed(3)}; ${cpuOf(cell)})`)
-    return { ...cell, row: name, best }
+    return { ...cell, row: name, best, startsProcesses: INTERFACES[cell.via].startsProcesses?.(row.feature, row.mode) === true }
   })
 }
 
@@ -118,7 +119,7 @@ function cpuOf({ nodeMicros, clientMicros }: Measurement): string {
 function worstOf(cells: readonly Compared[]): string {
   const shareOf = ({ rate, best }: Compared): number => rate / best.rate
   const rows = cells
-    .filter((cell) => shareOf(cell) < 1 && !(cell.via === 'cli' && /^work |^(write|add|delay) \S+ singly/.test(cell.row)))
+    .filter((cell) => shareOf(cell) < 1 && !cell.startsProcesses)
     .toSorted((a, b) => shareOf(a) - shareOf(b))
     .slice(0, WORST_COUNT)
     .map((cell) => [`${cell.via} ${cell.row}`, show(cell.rate), shareOf(cell).toFixed(3), cpuOf(cell), cell.best.via, cpuOf(cell.best)])

@@ -1,7 +1,7 @@
 /** Measures one row of the table: prepares the topics of each cell, runs its driver, and checks the outcome. */
 import type { Tidemark } from '../../../client/index.ts'
 import type { NodeProcess } from '../../../test/support/node-process.ts'
-import { type Cell, type Driver, type FeatureName, type Interface } from './cell.ts'
+import type { Cell, Driver, FeatureName, Interface, Mode } from './cell.ts'
 import { FEATURES } from './features.ts'
 import { type Measurement, Meter } from './meter.ts'
 
@@ -15,7 +15,7 @@ const LANES = 4
 export interface Row {
   readonly feature: FeatureName
   readonly size: keyof typeof SIZES
-  readonly mode: 'singly' | 'bulk'
+  readonly mode: Mode
 }
 
 export interface Bench {

@@ -31,7 +31,8 @@ export class Meter {
   readonly #durationMs: number
   readonly #backlog: number
   #firstMs: number | undefined
-  /** Moves to the end of the warm-up, unless the whole backlog arrives before that. */
+  #isWarm = false
+  /** Moves to the first records, and then to the end of the warm-up, unless the rest of the backlog arrives with them. */
   #start: Sample
   #end: Sample | undefined
 
@@ -61,9 +62,12 @@ export class Meter {
     this.count += count
     if (this.isOver) return
     const nowMs = performance.now()
+    const isFirst = this.#firstMs === undefined
     const progress = Math.max((nowMs - (this.#firstMs ??= nowMs)) / this.#durationMs, this.count / this.#backlog)
-    if (progress >= 1) this.stop()
-    else if (this.#start.count === 0 && progress >= WARM_UP_SHARE) this.#start = this.#sample()
+    if (progress >= 1) return this.stop()
+    if (this.#isWarm) return
+    this.#isWarm = progress >= WARM_UP_SHARE
+    if (isFirst || this.#isWarm) this.#start = this.#sample()
   }
 
   /** Ends the measurement. A driver that counts records before they are confirmed calls this again after the confirmation. */
