@@ -27,7 +27,7 @@ interface Route {
 /** The bindings of the exchanges that visit all of them for each message. An array is faster to iterate. */
 const LISTS = new WeakMap<Bindings, readonly StoredBinding[]>()
 
-/** The route of the last message without headers. Consecutive messages usually share it. */
+/** The route of the last message without headers or to the default exchange, which ignores them. Consecutive messages usually share it. */
 const LAST_ROUTES = new WeakMap<MetadataImage, Route & { readonly virtualHost: string; readonly exchange: string; readonly key: string }>()
 
 /**
@@ -49,7 +49,7 @@ export function route(
 
 function cachedRoute(image: MetadataImage, virtualHost: string, exchange: string, keys: readonly string[], headers: Headers): Route {
   const [key] = keys
-  if (key === undefined || keys.length > 1 || (headers?.size ?? 0) > 0)
+  if (key === undefined || keys.length > 1 || (exchange !== '' && (headers?.size ?? 0) > 0))
     return findRoute(image, virtualHost, exchange, new Set(keys), headers)
   const last = LAST_ROUTES.get(image)
   if (last?.key === key && last.exchange === exchange && last.virtualHost === virtualHost) return last

@@ -1,5 +1,6 @@
 /** Converts between messages and records. The body is the record's value, and one header has all other bytes of the message. Pure. */
 import { isUtf8 } from 'node:buffer'
+import { utf8Bytes } from '../../../protocol/bytes/buffers.ts'
 import { DELAY_MAX_MS } from '../../../protocol/records/delays.ts'
 import type { HeaderEntry } from '../../../protocol/records/batch-builder.ts'
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
@@ -74,7 +75,7 @@ function textHeadersOf(properties: Buffer): readonly HeaderEntry[] {
   const headers: HeaderEntry[] = []
   for (const [name, field] of decodeProperties(properties).headers ?? []) {
     const text = scalarText(field)
-    if (text !== undefined && !/^tidemark-/i.test(name)) headers.push([name.toWellFormed(), Buffer.from(text)])
+    if (text !== undefined && !/^tidemark-/i.test(name)) headers.push([name.toWellFormed(), utf8Bytes(text)])
   }
   lastText = { properties, headers }
   return headers

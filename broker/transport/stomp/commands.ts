@@ -102,7 +102,8 @@ export class Commands {
     let replyTo = headers.get('reply-to')
     if (replyTo?.startsWith(TEMP_QUEUE)) replyTo = await this.#subscriptions.replyQueue(replyTo)
     const message = { exchange: destination.exchange, routingKey: destination.routingKey, properties: propertiesOf(headers, replyTo), body }
-    await this.#subscriptions.declare(destination, headers)
+    const declared = this.#subscriptions.declare(destination, headers)
+    if (declared !== undefined) await declared
     if (receipt !== undefined && this.#needsFlush) await this.#flush()
     if (this.#host.isClosing()) return
     if (transaction !== undefined) {

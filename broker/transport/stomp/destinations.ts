@@ -44,7 +44,8 @@ export function formatDestination({ exchange, routingKey }: Message): string {
 
 /** Names have the size limit of AMQP, whose clients must be able to receive them. */
 export function checkedName(name: string): string {
-  if (Buffer.byteLength(name) > SHORT_STRING_BYTES_MAX) throw malformed(`the name ${quoted(name)} exceeds ${SHORT_STRING_BYTES_MAX} bytes`)
+  if (3 * name.length > SHORT_STRING_BYTES_MAX && Buffer.byteLength(name) > SHORT_STRING_BYTES_MAX)
+    throw malformed(`the name ${quoted(name)} exceeds ${SHORT_STRING_BYTES_MAX} bytes`)
   return name
 }
 
@@ -101,5 +102,5 @@ function unescaped(name: string): string {
 }
 
 function escaped(name: string): string {
-  return name.toWellFormed().replace(/[/%]|[^ -~]+/g, encodeURIComponent)
+  return /^[\w.-]*$/.test(name) ? name : name.toWellFormed().replace(/[/%]|[^ -~]+/g, encodeURIComponent)
 }

@@ -14,7 +14,8 @@ const LF = 0x0a
 const CR = 0x0d
 const EMPTY = Buffer.alloc(0)
 /** Some clients rely on the newline that RabbitMQ adds. */
-const FRAME_END = Buffer.from('\0\n')
+const FRAME_END = '\0\n'
+const FRAME_END_BYTES = Buffer.from(FRAME_END)
 
 /** STOMP has no escape for NUL, which a header from another protocol can contain. */
 const ESCAPES: Readonly<Record<string, string>> = { '\\': '\\\\', ':': '\\c', '\n': '\\n', '\r': '\\r' }
@@ -67,25 +68,23 @@ export class FrameDecoder {
 
   #parse(): Frame | undefined {
     while (this.#head?.isComplete !== true) if (!this.#parseLine()) return undefined
-    const length = this.#contentLength ?? this.#distanceTo(0)
+    const length = this.#contentLength ?? this.#bodyLength()
     if (length > MESSAGE_BYTES_MAX) throw malformed(`the body exceeds the limit of ${MESSAGE_BYTES_MAX} bytes`)
     if (length >= this.bufferedBytes) return undefined
     if (this.#bytes[this.#start + length] !== 0) throw malformed(`no NUL byte follows the ${length} bytes that content-length declares`)
     const { command, headers } = this.#head
     this.#head = this.#contentLength = undefined
-    return { command, headers, body: Buffer.from(this.#take(length)) }
+    return { command, headers, body: this.#takeBody(length) }
   }
 
   #parseLine(): boolean {
     const head = this.#head
     if (head === undefined) while (this.bufferedBytes > 0 && isPadding(this.#bytes[this.#start])) this.#start++
-    const length = this.#distanceTo(LF)
+    const length = this.#lineLength()
     if ((head?.bytes ?? 0) + length >= HEAD_BYTES_MAX) throw malformed(`the headers exceed the limit of ${HEAD_BYTES_MAX} bytes`)
-    if (this.#bytes.subarray(this.#start, this.#start + length).includes(0)) throw malformed('a NUL byte precedes the end of the headers')
     if (length === this.bufferedBytes) return false
-    const bytes = this.#take(length)
-    if (!isUtf8(bytes)) throw malformed('a command or header is not UTF-8')
-    const line = bytes.toString('utf8', 0, bytes.at(-1) === CR ? length - 1 : length)
+    if (this.#bytes[this.#start + length] === 0) throw malformed('a NUL byte precedes the end of the headers')
+    const line = this.#takeLine(length)
     this.#head ??= { command: line, headers: new Map(), bytes: 0, isComplete: false }
     this.#head.bytes += length + 1
     if (head === undefined) return true
@@ -98,23 +97,47 @@ export class FrameDecoder {
   #addHeader(headers: Map<string, string>, line: string, decode: (text: string) => string): void {
     const colon = line.indexOf(':')
     if (colon < 1) throw malformed(`expected a header as NAME:VALUE, but received ${quoted(line)}`)
-    const [name, value] = [decode(line.slice(0, colon)), decode(line.slice(colon + 1))]
+    const name = decode(line.slice(0, colon))
+    const value = decode(line.slice(colon + 1))
     if (!headers.has(name)) headers.set(name, this.trimsValues ? value.replace(/^ +/, '') : value)
     if (headers.size > HEADERS_MAX) throw malformed(`a frame has more than ${HEADERS_MAX} headers`)
   }
 
-  /** Returns `bufferedBytes` if the delimiter has not arrived. */
-  #distanceTo(delimiter: number): number {
-    const at = this.#bytes.subarray(this.#start, this.#end).indexOf(delimiter, this.#searched)
+  /** The distance to the next NUL, or `bufferedBytes` if none has arrived. */
+  #bodyLength(): number {
+    const at = this.#bytes.subarray(this.#start, this.#end).indexOf(0, this.#searched)
     return (this.#searched = at < 0 ? this.bufferedBytes : at)
   }
 
-  /** Also skips the delimiter. */
-  #take(length: number): Buffer {
-    const bytes = this.#bytes.subarray(this.#start, this.#start + length)
+  /** The distance to the next LF or NUL, or `bufferedBytes`. Lines are short, so a loop is faster than `indexOf`. */
+  #lineLength(): number {
+    const bytes = this.#bytes
+    let at = this.#start + this.#searched
+    while (at < this.#end && bytes[at] !== LF && bytes[at] !== 0) at++
+    return (this.#searched = at - this.#start)
+  }
+
+  #takeLine(length: number): string {
+    const start = this.#skip(length)
+    if (length === 0) return ''
+    const end = start + (this.#bytes[start + length - 1] === CR ? length - 1 : length)
+    const line = this.#bytes.toString(undefined, start, end)
+    if (line.includes('\ufffd') && !isUtf8(this.#bytes.subarray(start, end))) throw malformed('a command or header is not UTF-8')
+    return line
+  }
+
+  /** Returns a copy, which does not keep the received chunk in memory. */
+  #takeBody(length: number): Buffer {
+    const start = this.#skip(length)
+    return length === 0 ? EMPTY : Buffer.from(this.#bytes.subarray(start, start + length))
+  }
+
+  /** Also skips the delimiter. Returns the position of the skipped bytes. */
+  #skip(length: number): number {
+    const start = this.#start
     this.#start += length + 1
     this.#searched = 0
-    return bytes
+    return start
   }
 
   #resize(size: number): void {
@@ -133,8 +156,8 @@ export class FrameDecoder {
 export function encodeFrame(command: string, headers: Iterable<readonly [string, string | undefined]>, body: Buffer = EMPTY): Buffer {
   let head = `${command}\n`
   for (const [name, value] of headers) if (value !== undefined && name !== 'content-length') head += `${escaped(name)}:${escaped(value)}\n`
-  if (body.length > 0) head += `content-length:${body.length}\n`
-  return Buffer.concat([Buffer.from(`${head}\n`), body, FRAME_END])
+  if (body.length === 0) return Buffer.from(`${head}\n${FRAME_END}`)
+  return Buffer.concat([Buffer.from(`${head}content-length:${body.length}\n\n`), body, FRAME_END_BYTES])
 }
 
 /** The cause is also in `message`, because many clients log only that header. */
@@ -176,10 +199,12 @@ function isPadding(byte: number | undefined): boolean {
 }
 
 function escaped(text: string): string {
+  if (!/[\\:\n\r]/.test(text) && !text.includes('\0')) return text
   return text.replace(/[\\:\n\r]/g, (character) => ESCAPES[character] as string).replaceAll('\0', '\ufffd')
 }
 
 function unescaped(text: string): string {
+  if (!text.includes('\\')) return text
   return text.replace(/\\.?/gs, (sequence) => {
     const character = UNESCAPES.get(sequence)
     if (character === undefined) throw malformed(`a header has the unknown escape sequence ${quoted(sequence)}`)

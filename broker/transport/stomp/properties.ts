@@ -43,7 +43,9 @@ export function propertiesOf(headers: Headers, replyTo: string | undefined): Buf
 export function headersOf(encoded: Buffer, reserved: Record<string, string | undefined>): Map<string, string | undefined> {
   const properties = decodeProperties(encoded)
   const { deliveryMode, priority, timestamp, replyTo, userId, headers: table = [] } = properties
-  const headers = new Map(Object.entries(reserved)).set('user-id', userId)
+  const headers = new Map<string, string | undefined>()
+  for (const name in reserved) headers.set(name, reserved[name])
+  headers.set('user-id', userId)
   const add = (name: string, value: FieldValue['value'] | string | undefined): void => {
     if (value !== undefined && typeof value !== 'object' && name !== '' && !headers.has(name)) headers.set(name, String(value))
   }
