@@ -9,6 +9,7 @@
  * budget.
  */
 import type http from 'node:http'
+import { detachSlice } from '../../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { SMALL_FRAME_BYTES } from '../../../protocol/grpc/frame-reader.ts'
 import { cancelled } from '../../../protocol/retry.ts'
@@ -34,6 +35,13 @@ const PIECE_BYTES_MIN = 4096
  * needed all of it would have to wait for every long poll to end.
  */
 const PARSED_SHARE_MAX = 0.75
+
+/**
+ * An upload waits for one commit per chunk, and a socket read has at most 64 KiB. Data that has already arrived is therefore joined to
+ * chunks of up to this size. The second limit is for all uploads of a node, because the budgets do not count a chunk until it is parsed.
+ */
+const JOINED_BYTES_MAX = 1024 * 1024
+const NODE_JOINED_BYTES_MAX = 4 * JOINED_BYTES_MAX
 
 export interface LineLimits {
   readonly lineBytesMax: number
@@ -66,6 +74,8 @@ export class BodyMemory {
   readonly parsed: ByteBudget
   readonly runtime: BudgetRuntime
   readonly idleTimeoutMs: number
+  /** The bytes that uploads have joined to their current chunks. */
+  joinedBytes = 0
   #nextTurn: Promise<void> | undefined
 
   constructor(
@@ -147,7 +157,8 @@ export class RequestBody {
       this.#request.destroy()
       return connectionLost()
     }
-    const chunks = this.#chunks(Number.POSITIVE_INFINITY, () => this.#memory.idleTimeoutMs, disconnect)
+    const received = this.#chunks(Number.POSITIVE_INFINITY, () => this.#memory.idleTimeoutMs, disconnect)
+    const chunks = contentEncodingOf(this.#request) === undefined ? this.#joined(received) : received
     if (signal.aborted) cancel()
     signal.addEventListener('abort', cancel)
     try {
@@ -158,7 +169,7 @@ export class RequestBody {
           yield await this.#takeBuffered()
           this.#releaseParsed()
         }
-        const rest = chunk.subarray(end + 1)
+        const rest = detachSlice(chunk.subarray(end + 1))
         if (this.#share.size + rest.length > lineBytesMax)
           throw new TidemarkError('LIMIT_EXCEEDED', `a line exceeds the limit of ${lineBytesMax} bytes`)
         await this.#buffer(rest, lineBytesMax)
@@ -201,6 +212,31 @@ export class RequestBody {
     }
     // Lets the stream emit `end`.
     request.read()
+  }
+
+  /** Extends each large chunk by what the sender has already transmitted. Never waits for the sender. */
+  async *#joined(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer, void, undefined> {
+    const memory = this.#memory
+    for await (const first of chunks) {
+      const pieces = [first]
+      let bytes = 0
+      const hasRoom = (): boolean => first.length + bytes < JOINED_BYTES_MAX && memory.joinedBytes < NODE_JOINED_BYTES_MAX
+      // The socket is polled between two turns.
+      for (let emptyTurns = 0; first.length > SMALL_BODY_BYTES && emptyTurns < 2 && hasRoom();) {
+        await memory.nextTurn()
+        const next: Buffer | null = hasRoom() ? this.#request.read() : null
+        emptyTurns = next === null ? emptyTurns + 1 : 0
+        if (next === null) continue
+        pieces.push(next)
+        bytes += next.length
+        memory.joinedBytes += next.length
+      }
+      try {
+        yield bytes === 0 ? first : Buffer.concat(pieces.splice(0))
+      } finally {
+        memory.joinedBytes -= bytes
+      }
+    }
   }
 
   async #buffer(chunk: Buffer, finalSize: number): Promise<void> {

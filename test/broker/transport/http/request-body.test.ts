@@ -199,6 +199,22 @@ describe('lines', () => {
     expect(String((await second).value)).toBe('rest of it')
   })
 
+  it('are joined while the sender is ahead, and do not wait for it', async () => {
+    const { body, stream } = request()
+    const line = `${'x'.repeat(64 * KIB - 1)}\n`
+    const lines = body.lines(limits, new AbortController().signal)
+    const first = lines.next()
+    stream.write(line)
+    for (const turns of [1, 2]) {
+      for (let turn = 0; turn < turns; turn++) await time.step(0)
+      stream.write(line)
+    }
+    await time.advance(0)
+    expect((await first).value).toHaveLength(3 * line.length - 1)
+    await lines.return()
+    expect(memory.joinedBytes).toBe(0)
+  })
+
   it('stop waiting for memory when the signal aborts', async () => {
     await sized(800).send(700)
     const { body, send } = request()
