@@ -104,7 +104,7 @@ export class TopicReader {
   async next(max: number, maxWaitMs: number): Promise<ReadRecord[]> {
     const { runtime, router } = this.#broker
     const { signal } = this.#context
-    const stepBytes = Math.max(STEP_BYTES_MIN, Math.min(max * RECORD_BYTES, STEP_BYTES_MAX))
+    const stepBytes = this.hasBacklog ? STEP_BYTES_MAX : Math.max(STEP_BYTES_MIN, Math.min(max * RECORD_BYTES, STEP_BYTES_MAX))
     const startedMs = runtime.clock.monotonic()
     /** True if the last fetch found nothing to read, so the next one is a long poll. */
     let isIdle = false

@@ -16,9 +16,13 @@ const INVALID = -1
 
 /** Whether `JSON.parse` accepts the text. */
 export function isJson(bytes: Buffer): boolean {
-  if (bytes.length > PARSED_BYTES_MAX) return hasJsonSyntax(bytes)
+  return bytes.length > PARSED_BYTES_MAX ? hasJsonSyntax(bytes) : isJsonText(bytes.toString())
+}
+
+/** Builds the value, so the text must be short. */
+export function isJsonText(text: string): boolean {
   try {
-    JSON.parse(bytes.toString())
+    JSON.parse(text)
     return true
   } catch {
     return false

@@ -1,4 +1,5 @@
 /** Parses the JSON form of a record. It accepts the output of HTTP reads and of `consume --json`, so that records can be written again. */
+import { utf8Bytes } from '../bytes/buffers.ts'
 import type { HeaderEntry } from '../records/batch-builder.ts'
 import { type DueTime, dueTimeOf } from '../records/delays.ts'
 import { TidemarkError } from '../errors.ts'
@@ -56,11 +57,14 @@ export const RECORD_FIELDS: readonly string[] = [
   'offset',
 ]
 
+const BASE64_FIELDS = { key: 'keyBase64', value: 'valueBase64', result: 'resultBase64' } as const
+
 /**
  * Parses and validates one JSON record. A null field counts as absent, except that a null `value` is a tombstone. Throws `INVALID_REQUEST`,
  * naming the invalid field.
  */
-export function parseRecord({ json, source }: ParsedJson, nowMs: number): RecordInput {
+export function parseRecord(parsed: ParsedJson, nowMs: number): RecordInput {
+  const { json } = parsed
   if (!isObject(json)) throw invalidRequest('a record must be an object such as {"key": "c1", "value": {"total": 9}}')
   const unknown = Object.keys(json).find((name) => !RECORD_FIELDS.includes(name) && !(name === 'records' && json.records === null))
   if (unknown !== undefined) {
@@ -69,7 +73,9 @@ export function parseRecord({ json, source }: ParsedJson, nowMs: number): Record
       `unknown record field ${JSON.stringify(unknown.slice(0, 80))}${near === undefined ? '' : `; did you mean ${near}?`}`,
     )
   }
-  const sources = memberSources(source)
+  // A record whose key and value are strings needs no source text.
+  let members: ReadonlyMap<string, string> | undefined
+  const sources = { get: (name: string) => (members ??= memberSources(parsed.source)).get(name) }
   const value = contentOf(json, sources, 'value')
   if (value === undefined)
     throw invalidRequest('the record has no value: set one, or null for a tombstone, which deletes the key in a compacted topic')
@@ -83,7 +89,7 @@ export function parseRecord({ json, source }: ParsedJson, nowMs: number): Record
     value: valueInput.schema === undefined ? value : Buffer.from(sources.get('value') as string),
     keyInput,
     valueInput,
-    headers: [...headersOf(json, 'headers', 'utf8'), ...headersOf(json, 'headersBase64', 'base64')],
+    headers: headersOf(json.headers, 'headers', 'utf8').concat(headersOf(json.headersBase64, 'headersBase64', 'base64')),
     timestampMs: timestamp === undefined ? nowMs : timestampOf(timestamp, nowMs),
     partition: partition as number | undefined,
     due: dueOf(json, nowMs),
@@ -120,6 +126,7 @@ function inputOf(json: JsonObject, content: unknown, name: 'keySchema' | 'valueS
 
 function dueOf(json: JsonObject, nowMs: number): DueTime | undefined {
   const [delay, deliverAt] = [json.delay ?? undefined, json.deliverAt ?? undefined]
+  if (delay === undefined && deliverAt === undefined) return undefined
   for (const [name, value] of Object.entries({ delay, deliverAt }))
     if (value !== undefined && typeof value !== 'string' && typeof value !== 'number')
       throw invalidRequest(`${name} is ${JSON.stringify(value)}, expected text such as "15m", or a number`)
@@ -137,10 +144,10 @@ function timestampOf(timestamp: unknown, nowMs: number): number {
  */
 export function contentOf(
   json: JsonObject,
-  sources: ReadonlyMap<string, string>,
+  sources: Pick<ReadonlyMap<string, string>, 'get'>,
   name: 'key' | 'value' | 'result',
 ): Buffer | null | undefined {
-  const [content, base64] = [json[name], json[`${name}Base64`] ?? undefined]
+  const [content, base64] = [json[name], json[BASE64_FIELDS[name]] ?? undefined]
   if (content !== undefined && content !== null && base64 !== undefined)
     throw invalidRequest(`send either ${name} or ${name}Base64, not both`)
   if (base64 !== undefined) return bytesOf(base64, `${name}Base64`, 'base64')
@@ -148,8 +155,7 @@ export function contentOf(
   return typeof content === 'string' ? bytesOf(content, name, 'utf8') : Buffer.from(compactJson(sources.get(name) as string))
 }
 
-function headersOf(json: JsonObject, name: string, encoding: 'utf8' | 'base64'): HeaderEntry[] {
-  const headers = json[name]
+function headersOf(headers: unknown, name: string, encoding: 'utf8' | 'base64'): HeaderEntry[] {
   if (headers === undefined || headers === null) return []
   if (!isObject(headers))
     throw invalidRequest(`${name} is ${JSON.stringify(headers)?.slice(0, 80)}, expected an object such as {"trace": "a1"}`)
@@ -164,7 +170,7 @@ function bytesOf(text: unknown, fieldName: string, encoding: 'utf8' | 'base64'):
   if (typeof text !== 'string') throw invalidRequest(`${fieldName} is ${JSON.stringify(text)?.slice(0, 80)}, expected text`)
   if (encoding === 'base64' && !/^[A-Za-z0-9+/_-]*={0,2}$/.test(text)) throw invalidRequest(`${fieldName} is not base64`)
   if (!text.isWellFormed()) throw invalidRequest(`${fieldName} contains an unpaired surrogate, which cannot be encoded as UTF-8`)
-  return Buffer.from(text, encoding)
+  return encoding === 'utf8' ? utf8Bytes(text) : Buffer.from(text, encoding)
 }
 
 function invalidRequest(problem: string): TidemarkError {

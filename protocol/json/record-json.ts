@@ -18,11 +18,18 @@ export interface RecordJson {
 }
 
 export function recordJson({ key, value, headers }: Pick<RecordView, 'key' | 'value' | 'headers'>): RecordJson {
-  const byName = [...Map.groupBy(headers, ([name]) => name)].map(([name, all]) => [name, all.map(([, one]) => one)] as const)
-  const binaryHeaders = byName.filter(([, values]) => !values.every(isText))
   return {
     ...(isText(key) ? { key: stringOf(key, 'utf8') } : { keyBase64: String(stringOf(key, 'base64')) }),
     ...(isText(value) ? { value: stringOf(value, 'utf8') } : { valueBase64: String(stringOf(value, 'base64')) }),
+    ...headerFields(headers),
+  }
+}
+
+export function headerFields(headers: RecordView['headers']): Pick<RecordJson, 'headers' | 'headersBase64'> {
+  if (headers.length === 0) return { headers: {} }
+  const byName = [...Map.groupBy(headers, ([name]) => name)].map(([name, all]) => [name, all.map(([, one]) => one)] as const)
+  const binaryHeaders = byName.filter(([, values]) => !values.every(isText))
+  return {
     headers: headersJson(
       byName.filter(([, values]) => values.every(isText)),
       'utf8',

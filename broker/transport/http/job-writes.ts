@@ -3,7 +3,6 @@ import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { DEPENDENCIES_MAX } from '../../../protocol/jobs/job-headers.ts'
 import { formatJobId } from '../../../protocol/jobs/job-ids.ts'
 import { type CheckedJob, checkJobOptions, type JobOptions } from '../../../protocol/jobs/job-options.ts'
-import { elementSources, memberSources } from '../../../protocol/json/json-source.ts'
 import { parseRecord, RECORD_FIELDS, type RecordInput } from '../../../protocol/json/record-input.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
@@ -15,7 +14,7 @@ import type { NewRecord, TopicWriter } from '../../records/topic-writer.ts'
 import { replyError } from './exchange.ts'
 import { isObject, type ParsedJson, withoutNulls } from './json.ts'
 import { checkFields, parseBody } from './json-body.ts'
-import { checkDeliverAt } from './record-json.ts'
+import { checkDeliverAt, elementsOf } from './record-json.ts'
 import { BODY_BYTES_MAX, replyWritten } from './record-writes.ts'
 import type { BodyExchange } from './request-body.ts'
 import { RequestEncoding, withCause } from './request-encoding.ts'
@@ -147,8 +146,7 @@ async function readList(exchange: BodyExchange): Promise<Pick<Batch, 'group' | '
   if (!Array.isArray(jobs)) throw invalidRequest('jobs must be an array')
   const [misplaced] = Object.keys(withoutNulls(fields))
   if (misplaced !== undefined) throw invalidRequest(`"${misplaced}" is not allowed beside "jobs": set it in each job`)
-  const sources = elementSources(memberSources(source).get('jobs') as string)
-  return { group, isOne: false, list: sources.map((element, at) => ({ json: jobs[at], source: element })) }
+  return { group, isOne: false, list: elementsOf(jobs, source, 'jobs') }
 }
 
 function parseJob({ json, source }: ParsedJson, nowMs: number): ParsedJob {

@@ -57,7 +57,11 @@ export async function resolveStart(context: RequestContext, broker: Broker, name
       : new Map(partitions.map((partition) => [partition, cursor.positions.get(partition) ?? 0]))
   // The next request may reach any node.
   const suffix = allNodesSupport(broker.view.image, 'cursor-topic-ids') ? `@${topic.topicId}` : ''
-  const formatCursor = (next: Positions): string => [...next].map((position) => position.join(':')).join(',') + suffix
+  const formatCursor = (next: Positions): string => {
+    let text = ''
+    for (const [partition, offset] of next) text += `${text && ','}${partition}:${offset}`
+    return text + suffix
+  }
   return { topic, positions, followsGrowth, isUncommitted, formatCursor }
 }
 

@@ -16,7 +16,30 @@ export function recordListOf({ json, source }: ParsedJson): ParsedJson[] | undef
   // A record field beside `records` is an error. Other members are ignored, such as the `next` URL of a page that was read.
   const misplaced = Object.keys(withoutNulls(others)).find((name) => RECORD_FIELDS.includes(name) && name !== 'topic')
   if (misplaced !== undefined) throw invalidRequest(`${JSON.stringify(misplaced)} is not allowed beside "records": set it in each record`)
-  return elementSources(memberSources(source).get('records') as string).map((element, at) => ({ json: records[at], source: element }))
+  return elementsOf(records, source, 'records')
+}
+
+/** Returns the elements of an array, which is the member `name` of the object `source`. Their source text is found on first use. */
+export function elementsOf(array: readonly unknown[], source: string, name: string): ParsedJson[] {
+  let sources: readonly string[] | undefined
+  const sourceAt = (at: number): string => (sources ??= elementSources(memberSources(source).get(name) as string))[at] as string
+  return array.map((json, at) => new Element(json, at, sourceAt))
+}
+
+class Element implements ParsedJson {
+  readonly json: unknown
+  readonly #at: number
+  readonly #sourceAt: (at: number) => string
+
+  constructor(json: unknown, at: number, sourceAt: (at: number) => string) {
+    this.json = json
+    this.#at = at
+    this.#sourceAt = sourceAt
+  }
+
+  get source(): string {
+    return this.#sourceAt(this.#at)
+  }
 }
 
 export function recordOf(json: ParsedJson, time: ClusterTime): RecordInput {

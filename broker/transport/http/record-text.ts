@@ -4,8 +4,8 @@
  */
 import { isUtf8 } from 'node:buffer'
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
-import { isText, recordJson } from '../../../protocol/json/record-json.ts'
-import { isJson, skipSpace } from '../../../protocol/json/json-check.ts'
+import { headerFields, isText, recordJson } from '../../../protocol/json/record-json.ts'
+import { isArrayAt, isJson, isJsonText, isObjectAt, skipSpace } from '../../../protocol/json/json-check.ts'
 import type { SchemaNote } from '../../../schemas/framing.ts'
 import type { JsonObject } from './json.ts'
 
@@ -14,8 +14,6 @@ import type { JsonObject } from './json.ts'
  * concatenated.
  */
 const PIECE_BYTES = 48 * 1024
-
-const OPENING = Buffer.from('[{')
 
 export type Text = string | Generator<string>
 
@@ -33,19 +31,32 @@ export interface Content extends Pick<RecordView, 'key' | 'value' | 'headers'> {
  */
 export function recordText(metadata: JsonObject, record: Content): Text {
   const { key, value, headers, keySchema, valueSchema } = record
-  const isEmbedded = value !== null && (valueSchema?.type !== undefined || isContainer(value))
-  if (keySchema !== undefined || valueSchema !== undefined) {
+  if (keySchema !== undefined || valueSchema !== undefined || isLarge(record)) {
+    const isEmbedded = value !== null && (valueSchema?.type !== undefined || (opensContainer(value) && isUtf8(value) && isJson(value)))
     const pieces = recordPieces({ ...metadata, keySchema, valueSchema }, record, isEmbedded, keySchema?.type !== undefined)
     return isLarge(record) ? pieces : [...pieces].join('')
   }
-  if (!isEmbedded) return quotedRecordText(metadata, record)
-  if (isLarge(record)) return recordPieces(metadata, record, true)
-  const { value: _, ...rest } = recordJson({ key, value: null, headers })
-  return `${JSON.stringify({ ...metadata, ...rest }).slice(0, -1)},"value":${onOneLine(value.toString())}}`
+  const text = value && textOf(value)
+  const start = JSON.stringify(metadata).slice(0, -1) + fieldText('key', key, key && textOf(key))
+  const headersText = headers.length === 0 ? ',"headers":{}' : `,${JSON.stringify(headerFields(headers)).slice(1, -1)}`
+  if (value !== null && text && opensContainer(value) && isJsonText(text)) return `${start}${headersText},"value":${onOneLine(text)}}`
+  return `${start}${fieldText('value', value, text)}${headersText}}`
 }
 
-function isContainer(value: Buffer): boolean {
-  return OPENING.includes(value[skipSpace(value, 0)] ?? 0) && isUtf8(value) && isJson(value)
+function opensContainer(value: Buffer): boolean {
+  const start = skipSpace(value, 0)
+  return isObjectAt(value, start) || isArrayAt(value, start)
+}
+
+/** Returns undefined if the bytes are not UTF-8. */
+function textOf(bytes: Buffer): string | undefined {
+  const text = bytes.toString()
+  return !text.includes('\ufffd') || isUtf8(bytes) ? text : undefined
+}
+
+function fieldText(name: string, content: Buffer | null, text: string | null | undefined): string {
+  if (content === null) return `,"${name}":null`
+  return text === undefined ? `,"${name}Base64":"${content.toString('base64')}"` : `,"${name}":${JSON.stringify(text)}`
 }
 
 /** Like `recordText`, but the value is always a string. */
@@ -79,7 +90,7 @@ function isLarge({ key, value, headers }: Content): boolean {
 
 /** Replaces the line breaks in JSON text with spaces. This is safe, because valid JSON has line breaks only between its tokens. */
 function onOneLine(json: string): string {
-  return json.replace(/[\r\n]/g, ' ')
+  return json.includes('\n') || json.includes('\r') ? json.replace(/[\r\n]/g, ' ') : json
 }
 
 /** Produces the same JSON value as `recordJson`, in pieces. */
