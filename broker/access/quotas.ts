@@ -106,6 +106,10 @@ export class Quotas {
     return this.#bucketOf('consumer_byte_rate', caller)?.burstBytes(this.#clock.monotonic()) ?? Number.POSITIVE_INFINITY
   }
 
+  isLimited(key: QuotaKey, caller: QuotaCaller): boolean {
+    return this.#quotas.size > 0 && this.#bucketOf(key, caller) !== undefined
+  }
+
   count(key: QuotaKey, caller: QuotaCaller, bytes: number): void {
     if (this.#quotas.size === 0 || bytes === 0) return
     this.#bucketOf(key, caller)?.take(bytes, this.#clock.monotonic())

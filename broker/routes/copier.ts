@@ -6,6 +6,7 @@ import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import type { StoredRoute } from '../../controller/metadata/routes.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { backoffMs, sleep, waitAtMost } from '../../protocol/retry.ts'
+import { allOf } from '../../runtime/concurrently.ts'
 import { nextTurn } from '../../runtime/turns.ts'
 import { accessOfOwner } from '../access/owner-access.ts'
 import type { RequestContext } from '../access/request-context.ts'
@@ -24,7 +25,7 @@ import type { Cursor, Round } from './cursor.ts'
 import { loadCursors } from './load-cursors.ts'
 import { PartitionErrors } from './partition-errors.ts'
 import { blockedReason } from './permissions.ts'
-import { encodePosition, type RouteCounts } from './position.ts'
+import { encodePosition, type Position, type RouteCounts } from './position.ts'
 import { commitPositions, PURPOSE } from './position-store.ts'
 import type { RouteServices } from './services.ts'
 import { deletesUnmatchedKeys } from './table-rules.ts'
@@ -32,6 +33,9 @@ import { targetRoom } from './target-room.ts'
 
 /** A round shrinks to this size after failures, so that it eventually fits the owner's quota and the target's memory budgets. */
 const ROUND_BYTES_MIN = 16 * 1024
+
+/** The rounds that overlap, before the copier checks again which partitions it leads. */
+const STEP_ROUNDS_MAX = 8
 
 /** The minimum interval between commits of positions that have advanced without a copy. */
 const COMMIT_INTERVAL_MS = 250
@@ -107,7 +111,7 @@ export class Copier {
     }
   }
 
-  /** Runs one round, or waits until there may be work. */
+  /** Runs the next rounds, or waits until there may be work. */
   async #step(): Promise<void> {
     const { view, guard, quotas, runtime } = this.#broker
     const source = view.image.topics.get(this.route.source)
@@ -126,12 +130,12 @@ export class Copier {
       return
     }
     const ready = [...this.#cursors.values()].filter(({ partition }) => this.errors.startAttempt(partition.partition))
-    const unread = ready.filter(({ hasUnread }) => hasUnread)
-    if (unread.length > 0) await this.#copy(source, unread)
+    const hasUnread = ready.some((cursor) => cursor.hasUnread)
+    if (hasUnread) await this.#copy(source, ready)
     const commitInMs = this.#moved().length === 0 ? IDLE_MS : this.#committedAtMs + COMMIT_INTERVAL_MS - runtime.clock.monotonic()
     if (commitInMs <= 0) await this.#commit(source, undefined)
     for (const { partition } of ready) this.errors.finishAttempt(partition.partition)
-    if (unread.length > 0 || commitInMs <= 0) return
+    if (hasUnread || commitInMs <= 0) return
     await this.#wait(Math.min(commitInMs, this.errors.nextRetryInMs), ready)
   }
 
@@ -168,9 +172,14 @@ export class Copier {
   }
 
   async #copy(source: TopicMetadata, cursors: readonly Cursor[]): Promise<void> {
+    const unread = cursors.filter(({ hasUnread }) => hasUnread)
+    let round: Round | undefined = await this.#read(unread, await this.#loadCopiedKeys())
+    for (let count = 1; round !== undefined; count++) round = await this.#finish(source, round, count < STEP_ROUNDS_MAX ? cursors : [])
+  }
+
+  async #read(cursors: readonly Cursor[], copiedKeys?: CopiedKeys): Promise<Round> {
     const broker = this.#broker
     const { route } = this
-    const copiedKeys = await this.#loadCopiedKeys()
     const writer = await TopicWriter.open(this.#context, broker, route.target, () => Promise.resolve([]))
     const round: Round = {
       route,
@@ -185,15 +194,38 @@ export class Copier {
       remainingBytes: this.#roundBytes,
       isCompressed: false,
     }
+    await this.#fill(round, cursors)
+    return round
+  }
+
+  /**
+   * Commits a round. If some of `ahead` have more records, it reads the next round meanwhile and returns it. The positions then include
+   * that round's copies, so the caller must finish it before anything else commits them.
+   */
+  async #finish(source: TopicMetadata, round: Round, ahead: readonly Cursor[]): Promise<Round | undefined> {
+    const broker = this.#broker
+    let next: Round | undefined
     try {
-      await this.#fill(round, cursors)
       // A record may have been committed just after a permission was revoked or the route was changed.
-      if (this.#stopped.signal.aborted || blockedReason(broker.guard, broker.view.image, route) !== undefined) this.#cursors.clear()
-      else if (round.copies.length > 0) await this.#commit(source, round)
-      else await round.lease.waitForRoom(this.#stopped.signal)
+      if (this.#stopped.signal.aborted || blockedReason(broker.guard, broker.view.image, this.route) !== undefined) this.#cursors.clear()
+      else if (round.copies.length === 0) await round.lease.waitForRoom(this.#stopped.signal)
+      else {
+        const unread = this.#mayReadAhead(round) ? ahead.filter(({ hasUnread }) => hasUnread) : []
+        await allOf([this.#commit(source, round), ...(unread.length === 0 ? [] : [this.#read(unread).then((read) => (next = read))])])
+      }
+      return next
+    } catch (error) {
+      next?.lease.resize(0)
+      throw error
     } finally {
       round.lease.resize(0)
     }
+  }
+
+  /** False if the next round depends on the outcome of this one, or may have to wait. */
+  #mayReadAhead({ copiedKeys, reserveRoom }: Round): boolean {
+    const hasQuota = this.#broker.quotas.isLimited('producer_byte_rate', this.#context)
+    return copiedKeys === undefined && reserveRoom === undefined && !hasQuota && !Number.isFinite(this.errors.nextRetryInMs)
   }
 
   /** Reads from the cursors in turn, until they have no more records or the round is full. */
@@ -227,10 +259,11 @@ export class Copier {
   async #commit({ topicId }: TopicMetadata, round: Round | undefined): Promise<void> {
     const broker = this.#broker
     const { name, routeId } = this.route
-    const moved = this.#moved()
-    const partitions = moved.map(({ partition: { partition }, committed, position }) => ({
-      partition,
-      expectedOffset: committed.offset,
+    // The next round may advance the cursors during the commit.
+    const moved = this.#moved().map((cursor) => ({ cursor, position: cursor.position }))
+    const partitions = moved.map(({ cursor, position }) => ({
+      partition: cursor.partition.partition,
+      expectedOffset: cursor.committed.offset,
       ...encodePosition(this.route, position),
     }))
     const commit = (transaction?: ProducerEpoch) => commitPositions(broker, { name, routeId, topicId, partitions, transaction })
@@ -246,11 +279,11 @@ export class Copier {
       this.#roundBytes = Math.min(WINDOW_BYTES, this.#roundBytes * 2)
     }
     this.#committedAtMs = broker.runtime.clock.monotonic()
-    for (const cursor of moved) this.#acknowledge(cursor)
+    for (const { cursor, position } of moved) this.#acknowledge(cursor, position)
   }
 
-  #acknowledge(cursor: Cursor): void {
-    const { position, committed, partition } = cursor
+  #acknowledge(cursor: Cursor, position: Position): void {
+    const { committed, partition } = cursor
     const lost = position.lost - committed.lost
     cursor.committed = position
     this.#onCommitted({ copied: position.copied - committed.copied, filtered: position.filtered - committed.filtered, lost })

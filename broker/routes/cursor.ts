@@ -16,7 +16,7 @@ import { readRecords } from '../records/read-records.ts'
 import type { NewRecord, TopicWriter } from '../records/topic-writer.ts'
 import type { CopiedKeys } from './copied-keys.ts'
 import { refusalIfPacked } from './copy-batches.ts'
-import { withOrigin } from './origin.ts'
+import { originPrefix, withOrigin } from './origin.ts'
 import type { Position } from './position.ts'
 import type { ReserveRoom } from './target-room.ts'
 
@@ -56,6 +56,7 @@ export class Cursor {
   committed: Position
   /** The position after the records that have been read. */
   position: Position
+  #originPrefix: Buffer | undefined
 
   constructor(partition: Partition, leaderEpoch: number, committed: Position) {
     this.partition = partition
@@ -181,7 +182,7 @@ export class Cursor {
     return {
       key,
       value,
-      headers: withOrigin(headers, route.source, partition, offset),
+      headers: withOrigin(headers, (this.#originPrefix ??= originPrefix(route.source, partition)), offset),
       // Kafka producers can send -1, which means that the record has no timestamp.
       timestampMs: timestampMs < 0 ? nowMs : timestampMs,
       partition: key === null ? partition % targetPartitionCount : undefined,

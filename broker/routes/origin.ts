@@ -1,13 +1,29 @@
 /** The header that identifies a copy's original as `topic/partition/offset`. */
 import type { HeaderEntry } from '../../protocol/records/batch-builder.ts'
-import { utf8Bytes } from '../../protocol/bytes/buffers.ts'
 
 const ORIGIN_HEADER = 'tidemark-route-origin'
 
-export function withOrigin(headers: readonly HeaderEntry[], topic: string, partition: number, offset: number): HeaderEntry[] {
-  const origin: HeaderEntry = [ORIGIN_HEADER, utf8Bytes(`${topic}/${partition}/${offset}`)]
+const ZERO = 0x30
+
+/** The part of the header that all records of a partition share. */
+export function originPrefix(topic: string, partition: number): Buffer {
+  return Buffer.from(`${topic}/${partition}/`)
+}
+
+export function withOrigin(headers: readonly HeaderEntry[], prefix: Buffer, offset: number): HeaderEntry[] {
+  const origin: HeaderEntry = [ORIGIN_HEADER, withDigits(prefix, offset)]
   // Ignore case, because readers that turn record headers into HTTP headers ignore it too.
   return headers.length === 0 ? [origin] : [...headers.filter(([name]) => name.toLowerCase() !== ORIGIN_HEADER), origin]
+}
+
+/** Faster than encoding a string for each record. */
+function withDigits(prefix: Buffer, number: number): Buffer {
+  let length = prefix.length + 1
+  for (let limit = 10; limit <= number; limit *= 10) length++
+  const bytes = Buffer.allocUnsafe(length)
+  bytes.set(prefix)
+  for (let at = length - 1, rest = number; at >= prefix.length; at--, rest = Math.floor(rest / 10)) bytes[at] = ZERO + (rest % 10)
+  return bytes
 }
 
 export function isCopyFrom(topic: string, headers: readonly HeaderEntry[]): boolean {

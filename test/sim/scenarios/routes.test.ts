@@ -156,6 +156,21 @@ it('a commit whose response is lost is not repeated', () =>
     await pipeline.expectExact()
   }))
 
+it.each(['succeeds', 'times out'])('a round that is read during a commit that %s is copied once', (outcome) =>
+  playRoute(async (s, pipeline) => {
+    const { copier } = await pipeline.separate()
+    await s.cluster.run(s.admin.routes.pause('alerts'))
+    // Three rounds.
+    await s.cluster.run(pipeline.send(22_000))
+    const calls = s.holdCalls(copier, 'RouteCoordinator/CommitRoutePositions', 'asked by')
+    await s.cluster.run(s.admin.routes.resume('alerts'))
+    await s.until('the copier makes the call', () => calls.count > 0)
+    await s.advance(outcome === 'succeeds' ? 100 : 32_000)
+    calls.release()
+    await pipeline.expectExact()
+  }),
+)
+
 it('a graceful shutdown leaves no transaction open', () =>
   playRoute(async (s, pipeline) => {
     const { copier } = await pipeline.separate()
