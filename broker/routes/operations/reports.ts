@@ -3,6 +3,7 @@ import type { CoordinatedRoute, ReportRoutesRequest, ReportRoutesResponse } from
 import { partitionOf, topicIdOf } from '../../groups/partition-keys.ts'
 import type { Sent } from '../../records/method.ts'
 import { THIS_NODE } from '../../records/router.ts'
+import { spreadMetadata } from '../../topics/metadata-spread.ts'
 import type { Routes } from '../routes.ts'
 import type { RouteServices } from '../services.ts'
 
@@ -25,8 +26,9 @@ export async function collectReports(broker: ReportDeps, name: string, awaitsSto
   return responses.flatMap((response) => (response.status === 'fulfilled' ? [response.value] : []))
 }
 
-/** Resolves when every node that responds has applied the latest change to the route, and no longer copies with its earlier settings. */
+/** Resolves when no node copies with the route's earlier settings, and those that respond have ended their last transactions. */
 export async function awaitApplied(broker: ReportDeps, name: string): Promise<void> {
+  await spreadMetadata(broker)
   await collectReports(broker, name, true)
 }
 
