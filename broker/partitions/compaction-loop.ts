@@ -18,6 +18,12 @@ type CompactionConfig = Pick<NodeConfig, 'compactionCheckMs' | 'machine'> & {
   readonly limits: Pick<NodeConfig['limits'], 'compactionMemoryBytes' | 'compactionBytesPerSecond'>
 }
 
+/** See `../retention/`. */
+interface TombstoneReaders {
+  /** Never rejects. */
+  neededTombstoneOffset(partition: Partition): Promise<number>
+}
+
 const NEVER = new AbortController().signal
 
 interface Lane {
@@ -33,6 +39,7 @@ export class CompactionLoop {
   readonly #runtime: Runtime
   readonly #counters: CompactionCounters
   readonly #failingTasks: FailingTasks
+  readonly #readers: TombstoneReaders | undefined
   readonly #memoryBytes: number
   readonly #lanes: readonly Lane[]
   readonly #timer: Timer
@@ -44,7 +51,9 @@ export class CompactionLoop {
     failingTasks: FailingTasks,
     runtime: Runtime,
     config: CompactionConfig,
+    readers?: TombstoneReaders,
   ) {
+    this.#readers = readers
     this.#partitions = partitions
     this.#counters = counters
     this.#failingTasks = failingTasks
@@ -76,7 +85,8 @@ export class CompactionLoop {
         done.add(partition)
         // The log or its settings may have changed while the earlier logs were compacted.
         const isDue = this.#mayCompact(partition) && (await this.#dirtyRatioIfDue(partition)) !== undefined
-        if (isDue && this.#mayCompact(partition)) await this.#compact(lane, partition)
+        const neededOffset = isDue ? await this.#readers?.neededTombstoneOffset(partition) : undefined
+        if (isDue && this.#mayCompact(partition)) await this.#compact(lane, partition, neededOffset)
       }
   }
 
@@ -108,7 +118,7 @@ export class CompactionLoop {
     }
   }
 
-  async #compact(lane: Lane, partition: Partition): Promise<void> {
+  async #compact(lane: Lane, partition: Partition, neededOffset: number | undefined): Promise<void> {
     const { clock } = this.#runtime
     const { compactor } = partition.log
     const startedMs = clock.monotonic()
@@ -118,6 +128,7 @@ export class CompactionLoop {
       const { readBytes, writtenBytes, removedCount } = await compactor.run(partition.highWatermark, {
         pace: lane.pace,
         memoryBytes: this.#memoryBytes,
+        neededOffset,
       })
       this.#failingTasks.succeeded('compaction', partition.name)
       this.#counters.runCount++

@@ -76,7 +76,15 @@ export interface CleaningRules {
   isNeeded(batch: Buffer): boolean
 }
 
-export interface CleaningCounts {
+/** The tombstones that are retained beyond their delete horizon. */
+export interface OverdueTombstones {
+  /** Their uncompressed size. */
+  overdueBytes: number
+  /** The offset after the last one, or 0. */
+  overdueBelow: number
+}
+
+export interface CleaningCounts extends OverdueTombstones {
   removedCount: number
   /** The latest time at which a retained tombstone or marker becomes removable, or 0 if there is none. */
   tombstonesUntilMs: number
@@ -126,6 +134,8 @@ async function cleanRecords(batch: Buffer, rules: CleaningRules, counts: Cleanin
   const kept = await selectRetained(batch, plain, rules)
   counts.removedCount += recordCount - kept.count
   counts.expiredBelow = Math.max(counts.expiredBelow, kept.expiredBelow)
+  counts.overdueBytes += kept.overdueBytes
+  counts.overdueBelow = Math.max(counts.overdueBelow, kept.overdueBelow)
   if (kept.count === 0) return rules.isNeeded(batch) ? withoutRecords(batch) : undefined
   const horizonMs = readDeleteHorizon(batch)
   // Set the delete horizon only if the pass covers the whole batch. A tombstone at or above `endOffset` must not start to expire, because
@@ -162,7 +172,7 @@ async function decompress(name: CompressionName, packed: Buffer): Promise<Buffer
 }
 
 /** The records of a batch that compaction retains. */
-interface RetainedRecords {
+interface RetainedRecords extends OverdueTombstones {
   readonly count: number
   /** Start and end positions of each run of adjacent retained records. */
   readonly runs: readonly number[]
@@ -191,6 +201,7 @@ async function selectRetained(batch: Buffer, plain: Buffer, rules: CleaningRules
   let hasTombstone = false
   let maxTimestamp = -1
   let expiredBelow = 0
+  const overdue = { overdueBytes: 0, overdueBelow: 0 }
   for (let index = 1; record.next(); index++) {
     if (index % YIELD_CHECK_RECORDS === 0 && pace.shouldYield) await pace.pause(signal)
     const isTombstone = !record.hasValue && record.keyStart >= 0
@@ -199,6 +210,10 @@ async function selectRetained(batch: Buffer, plain: Buffer, rules: CleaningRules
       expiredBelow = baseOffset + record.offsetDelta + 1
       continue
     }
+    if (isTombstone && areTombstonesDue) {
+      overdue.overdueBytes += record.end - record.start
+      overdue.overdueBelow = baseOffset + record.offsetDelta + 1
+    }
     count++
     hasTombstone ||= isTombstone
     maxTimestamp = Math.max(maxTimestamp, baseTimestamp + record.timestampDelta)
@@ -206,7 +221,7 @@ async function selectRetained(batch: Buffer, plain: Buffer, rules: CleaningRules
     else runs.push(record.start, record.end)
   }
   if (isAppendTime(readAttributes(batch))) maxTimestamp = readMaxTimestamp(batch)
-  return { count, runs, hasTombstone, maxTimestamp, expiredBelow }
+  return { count, runs, hasTombstone, maxTimestamp, expiredBelow, ...overdue }
 }
 
 function isSuperseded(record: RecordCursor, plain: Buffer, baseOffset: number, { keys, superseded, endOffset }: CleaningRules): boolean {

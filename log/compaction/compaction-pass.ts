@@ -66,6 +66,8 @@ export interface CompactionLimits {
   readonly pace: CompactionPace
   /** Memory limit of the key map and the bitmap together. */
   readonly memoryBytes: number
+  /** Tombstones at or above this offset are retained, because a reader has not reached them. */
+  readonly neededOffset?: number | undefined
 }
 
 /** Running totals of a compaction. */
@@ -196,7 +198,7 @@ export class CompactionPass {
       keys,
       superseded,
       endOffset,
-      retainTombstonesFrom: this.#replicatedBelow,
+      retainTombstonesFrom: Math.min(this.#replicatedBelow, this.#limits.neededOffset ?? Number.POSITIVE_INFINITY),
       nowMs: time.atLeast() ?? 0,
       newHorizonMs: time.atMost() + this.#config.deleteRetentionMs,
       deleteRetentionMs: this.#config.deleteRetentionMs,

@@ -16,6 +16,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import { invariant } from '../../runtime/invariant.ts'
+import type { OverdueTombstones } from './batch-cleaner.ts'
 import { type CompactionCounts, type CompactionLimits, type CompactionParts, CompactionPass } from './compaction-pass.ts'
 import { type Cleanable, dirtyRatioOf, findCleanable, exceedsMaxLag } from './compaction-plan.ts'
 import { asStorageError } from '../directory/directory-health.ts'
@@ -23,12 +24,15 @@ import { isProgressTopic } from '../directory/reserve.ts'
 
 export type CompactionResult = Readonly<CompactionCounts>
 
+const NO_OVERDUE: Readonly<OverdueTombstones> = { overdueBytes: 0, overdueBelow: 0 }
+
 export class LogCompactor {
   readonly #parts: CompactionParts
   readonly #stop = new AbortController()
   #running: Promise<unknown> | undefined
   #failure: TidemarkError | undefined
   #replicatedBelow = 0
+  #overdue = NO_OVERDUE
   #pauseCount = 0
   readonly #limits = new Set<{ readonly offset: number }>()
 
@@ -54,6 +58,11 @@ export class LogCompactor {
   /** The tombstones below this offset no longer matter to a new reader, because the records that they delete are gone. */
   get appliedBelow(): number {
     return Math.max(this.#parts.segments.compaction.cleanOffset, this.expiredBelow)
+  }
+
+  /** As of the last compaction since the log was opened. */
+  get overdue(): Readonly<OverdueTombstones> {
+    return this.#overdue
   }
 
   /** Takes over `expiredBelow` from the log whose batches this log receives. */
@@ -147,6 +156,7 @@ export class LogCompactor {
       unreadableCount: 0,
       tombstonesUntilMs: 0,
       expiredBelow: 0,
+      ...NO_OVERDUE,
     }
     const bytesBefore = this.#sizeBytes()
     const stableOffset = this.#stableOffset(highWatermark)
@@ -156,6 +166,7 @@ export class LogCompactor {
     const first = await this.#plan(stableOffset)
     for (let plan = first; plan.segments.length > 0; plan = await this.#plan(first.endOffset)) {
       counts.tombstonesUntilMs = 0
+      Object.assign(counts, NO_OVERDUE)
       const pass = new CompactionPass(this.#parts, {
         plan,
         limits,
@@ -168,6 +179,7 @@ export class LogCompactor {
       counts.passCount++
       if (cleanOffset >= first.endOffset) break
     }
+    this.#overdue = counts
     const tookMs = Math.round(runtime.clock.monotonic() - startedMs)
     const { cleanOffset } = segments.compaction
     runtime.log.info('log.compacted', { directory, ...counts, bytesBefore, bytesAfter: this.#sizeBytes(), cleanOffset, tookMs })

@@ -29,7 +29,7 @@ function rulesOf(newest: Readonly<Record<string, number>>, changes: Partial<Clea
   }
 }
 
-const countsOf = () => ({ removedCount: 0, tombstonesUntilMs: 0, unreadableCount: 0, expiredBelow: 0 })
+const countsOf = () => ({ removedCount: 0, tombstonesUntilMs: 0, unreadableCount: 0, expiredBelow: 0, overdueBytes: 0, overdueBelow: 0 })
 
 async function batchAt(offset: number, ...records: readonly KeyedRecord[]): Promise<Buffer> {
   const batch = await keyedBatch(records)
@@ -70,7 +70,14 @@ describe('cleaning a batch', () => {
     const batch = await batchAt(10, ['a', null], ['b', '1'])
     const counts = countsOf()
     const marked = (await cleanBatch(batch, rulesOf({}), counts)) as Buffer
-    expect(counts).toEqual({ removedCount: 0, tombstonesUntilMs: NOW + 500, unreadableCount: 0, expiredBelow: 0 })
+    expect(counts).toEqual({
+      removedCount: 0,
+      tombstonesUntilMs: NOW + 500,
+      unreadableCount: 0,
+      expiredBelow: 0,
+      overdueBytes: 0,
+      overdueBelow: 0,
+    })
     expect(await cleanBatch(marked, rulesOf({}, { nowMs: NOW + 499 }), counts)).toBe(marked)
     const cleaned = (await cleanBatch(marked, rulesOf({}, { nowMs: NOW + 500 }), counts)) as Buffer
     expect((await readRecords(cleaned)).map(({ offset, timestampMs }) => [offset, timestampMs])).toEqual([[11, NOW + 1]])
