@@ -35,7 +35,7 @@ async function produce(cell: Cell, ...flags: string[]): Promise<void> {
     await repeat(cell, () => new Promise((resolve) => stdin.write(lines, () => resolve(count))))
     stdin.end()
   })
-  cell.meter.stop()
+  cell.meter.confirm()
 }
 
 /** Counts the values that a command prints, and stops it when the cell is over. */

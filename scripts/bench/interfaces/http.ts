@@ -79,7 +79,7 @@ async function upload(cell: Cell): Promise<void> {
   const sent = request(`http://127.0.0.1:${cell.port}/topics/${cell.topic}/records`, { method: 'POST', headers })
   const writing = repeat(cell, () => new Promise((resolve) => sent.write(lines, () => setImmediate(resolve, cell.batchSize))))
   await Promise.all([responseTo(sent).then(json), writing.then(() => sent.end())])
-  cell.meter.stop()
+  cell.meter.confirm()
 }
 
 async function readEvents(cell: Cell): Promise<void> {

@@ -34,7 +34,7 @@ async function work(cell: Cell): Promise<void> {
   const { signal } = meter
   if (cell.isBulk) {
     await queue.work((job) => meter.add(countValues(cell, [job], sizeOfMessage)), { concurrency: cell.batchSize * cell.lanes, signal })
-    return meter.stop()
+    return meter.confirm()
   }
   for await (const job of queue.receive({ max: 1 })) {
     await job.ack()
@@ -65,7 +65,7 @@ export const library: Interface = {
       await tm
         .consumer(topic, { group, start: 'earliest', delivery: 'effectively-once' })
         .run(({ value }, { tx }) => tx.send(otherTopic, { value }).then(() => meter.add(1)), { signal: meter.signal })
-      meter.stop()
+      meter.confirm()
     },
   },
 }

@@ -30,7 +30,7 @@ export class Meter {
   readonly #nodePids: readonly number[]
   readonly #durationMs: number
   readonly #backlog: number
-  #firstMs: number | undefined
+  #first: Sample | undefined
   #isWarm = false
   /** Moves to the first records, and then to the end of the warm-up, unless the rest of the backlog arrives with them. */
   #start: Sample
@@ -61,19 +61,22 @@ export class Meter {
     if (count === 0) return
     this.count += count
     if (this.isOver) return
-    const nowMs = performance.now()
-    const isFirst = this.#firstMs === undefined
-    const progress = Math.max((nowMs - (this.#firstMs ??= nowMs)) / this.#durationMs, this.count / this.#backlog)
-    if (progress >= 1) return this.stop()
+    const isFirst = this.#first === undefined
+    this.#first ??= { ...this.#sample(), count: 0 }
+    const progress = Math.max((performance.now() - this.#first.atMs) / this.#durationMs, this.count / this.#backlog)
+    if (progress >= 1) return this.#stop()
     if (this.#isWarm) return
     this.#isWarm = progress >= WARM_UP_SHARE
     if (isFirst || this.#isWarm) this.#start = this.#sample()
   }
 
-  /** Ends the measurement. A driver that counts records before they are confirmed calls this again after the confirmation. */
-  stop(): void {
-    this.#end = this.#sample()
-    this.#over.abort()
+  /**
+   * A driver that counts records before they are confirmed calls this after the last confirmation. Its warm-up is then measured too,
+   * because it is unknown how many records were still buffered at the end of it.
+   */
+  confirm(): void {
+    this.#start = this.#first ?? this.#start
+    this.#stop()
   }
 
   result(): Measurement {
@@ -81,6 +84,11 @@ export class Meter {
     if (end === undefined) throw new Error(`the client stopped early, after ${this.count} records`)
     const per = (name: keyof Sample): number => (end[name] - start[name]) / (end.count - start.count)
     return { rate: 1000 / per('atMs'), nodeMicros: 1e6 * per('nodeSeconds'), clientMicros: 1e6 * per('clientSeconds') }
+  }
+
+  #stop(): void {
+    this.#end = this.#sample()
+    this.#over.abort()
   }
 
   #sample(): Sample {
