@@ -31,9 +31,19 @@ export const nodeTimers: Timers = {
  */
 const TIMEOUT_MAX_MS = 2 ** 31 - 1
 
+/** The ids of requests are cut from a pool, because each call of `randomBytes` takes several microseconds. */
+const POOLED_BYTES_MAX = 16
+const RANDOM_POOL_BYTES = 2048
+let randomPool = Buffer.alloc(0)
+let randomPoolUsed = 0
+
 export const nodeRandom: Random = {
   float: () => Math.random(),
-  bytes: randomBytes,
+  bytes(count) {
+    if (count > POOLED_BYTES_MAX) return randomBytes(count)
+    if (randomPoolUsed + count > randomPool.length) [randomPool, randomPoolUsed] = [randomBytes(RANDOM_POOL_BYTES), 0]
+    return randomPool.subarray(randomPoolUsed, (randomPoolUsed += count))
+  },
 }
 
 /** Returns undefined if the variable is unset or empty. */
