@@ -1,6 +1,7 @@
 /** `SendMessage` and `SendMessageBatch`. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { openWriter } from '../../records/operations/open-writer.ts'
+import { writeShared } from '../../records/shared-writes.ts'
 import type { WrittenRecord } from '../../records/topic-writer.ts'
 import { batchResponse, entriesOf, type EntryResult, runEntries, singleResponse } from './batches.ts'
 import { type Action, type Call, isFifo, queueOf } from './call.ts'
@@ -47,7 +48,8 @@ async function send({ exchange, broker, context }: Call, queue: TopicMetadata, e
     const records = messages.map(({ record }) => record)
     const invalid = new Map((await writer.findInvalid(records)).map(({ index, reason }) => [index, reason]))
     const valid = records.filter((_, at) => !invalid.has(at))
-    const written = (await writer.write(valid, { retryMs: broker.router.failoverMs })).values()
+    const retryMs = broker.router.failoverMs
+    const written = (await writeShared(broker, { context, topic: queue, writer, records: valid, retryMs })).values()
     return messages.map(({ response }, at) => {
       const reason = invalid.get(at)
       if (reason !== undefined) return invalidParameter(reason)
