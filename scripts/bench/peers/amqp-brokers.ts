@@ -2,6 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { connect } from '../../../client/index.ts'
 import { startRabbitMqNode } from '../../../test/support/rabbitmq.ts'
 import { freePort } from '../../../test/support/node-process.ts'
 import { processorSecondsOf } from './peer.ts'
@@ -11,6 +12,8 @@ export interface AmqpBroker {
   readonly name: string
   /** One for each node. */
   readonly urls: readonly string[]
+  /** A node that does not lead the queue, unless there is only one. The queue must have been declared on the first node. */
+  followerUrl(queue: string): Promise<string>
   /** The CPU time of all nodes so far. */
   processorSeconds(): number
 }
@@ -25,9 +28,15 @@ export async function startTidemarkBroker(directory: string, nodeCount: number):
       return server
     }),
   )
+  const urls = launches.map(({ port }) => `amqp://127.0.0.1:${port}`)
   return {
     name: 'tidemark',
-    urls: launches.map(({ port }) => `amqp://127.0.0.1:${port}`),
+    urls,
+    followerUrl: async (queue) => {
+      await using tm = await connect(`127.0.0.1:${launches[0]?.port}`)
+      const leaderId = Number((await tm.admin.describeTopic(queue)).partitions[0]?.leader)
+      return urls[leaderId % nodeCount] as string
+    },
     processorSeconds: () => servers.reduce((sum, server) => sum + server.processorSeconds, 0),
   }
 }
@@ -50,6 +59,7 @@ export async function startRabbitMqBroker(directory: string, nodeCount: number):
   return {
     name: 'RabbitMQ',
     urls: nodes.map(({ url }) => url),
+    followerUrl: async () => nodes[1 % nodeCount]?.url as string,
     processorSeconds: () => nodes.reduce((sum, { pid }) => sum + processorSecondsOf(pid), 0),
   }
 }

@@ -3,7 +3,7 @@ import { execFile } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { type Channel, connect } from 'amqplib'
+import { type ConfirmChannel, connect } from 'amqplib'
 import type { AmqpBroker } from './amqp-brokers.ts'
 import type { JavaProgram } from './kafka.ts'
 
@@ -13,7 +13,7 @@ export interface Measurement {
   readonly value: number
 }
 
-const QUEUE = 'perf-test'
+export const QUEUE = 'perf-test'
 const CELERY_TASKS = 2000
 const CELERY_TIMEOUT_MS = 300_000
 const TEMPORARY_QUEUES = 300
@@ -67,10 +67,10 @@ export function temporaryQueues(broker: AmqpBroker, url: string): Promise<Measur
   })
 }
 
-async function withChannel<Result>(url: string, work: (channel: Channel) => Promise<Result>): Promise<Result> {
+export async function withChannel<Result>(url: string, work: (channel: ConfirmChannel) => Promise<Result>): Promise<Result> {
   const connection = await connect(url, { noDelay: true })
   try {
-    return await work(await connection.createChannel())
+    return await work(await connection.createConfirmChannel())
   } finally {
     await connection.close()
   }

@@ -1,8 +1,8 @@
 /**
  * Compares tidemark with RabbitMQ over AMQP in one run.
  *
- *   node scripts/run.mjs scripts/bench/peers/amqp.ts [perf-test] [celery] [temporary] [--nodes 1] [--rounds 3] [--warm-up 3] [--seconds 5]
- *     [--python PATH] [--json out.json] [--publish]
+ *   node scripts/run.mjs scripts/bench/peers/amqp.ts [workers] [perf-test] [celery] [temporary] [--nodes 1] [--rounds 3] [--warm-up 3]
+ *     [--seconds 5] [--python PATH] [--json out.json] [--publish]
  *
  * README.md describes the installation and the method.
  */
@@ -14,10 +14,11 @@ import { buildPackage, median, ratioResult, type Result } from '../harness.ts'
 import { beginReport, saveReport, show, table, textOfRange } from '../report.ts'
 import { type AmqpBroker, startRabbitMqBroker, startTidemarkBroker } from './amqp-brokers.ts'
 import { celery, declareQuorumQueue, type Measurement, perfTest, temporaryQueues } from './amqp-loads.ts'
+import { deliverSingly, drain, poll } from './amqp-workers.ts'
 import { JavaProgram } from './kafka.ts'
 import { turns } from './peer.ts'
 
-const PARTS = ['perf-test', 'celery', 'temporary']
+const PARTS = ['workers', 'perf-test', 'celery', 'temporary']
 const WINDOWS = [1000, 100, 10]
 const QUEUE_TYPES = ['classic', 'quorum'] as const
 const JARS = join(import.meta.dirname, 'bin/perf-test')
@@ -56,6 +57,18 @@ process.on('exit', () => rmSync(directory, { recursive: true, force: true, maxRe
 for (const broker of [ours, theirs]) await declareQuorumQueue(broker)
 
 const results: Result[] = []
+if (parts.includes('workers')) {
+  // RabbitMQ needs roughly `seconds` for each load.
+  const count = Math.ceil((1000 * seconds) / nodeCount)
+  const loads: Load[] = [
+    (broker) => drain(broker, 1, count),
+    (broker) => drain(broker, 10, 6 * count),
+    (broker) => drain(broker, 250, 20 * count),
+    (broker) => poll(broker, count),
+    (broker) => deliverSingly(broker, count),
+  ]
+  results.push(...(await compare(loads, loads.length)))
+}
 if (parts.includes('perf-test')) {
   const java = new JavaProgram('PerfTestRuns.java', JARS)
   results.push(...(await compare(WINDOWS.map((window) => (broker, url) => perfTest(broker, url, java, window, seconds)))))
@@ -68,12 +81,12 @@ const found = report.finish({ nodeCount, results })
 saveReport(nodeCount === 1 ? 'amqp' : 'amqp-cluster', found, values)
 process.exit()
 
-/** The brokers take turns, and each round connects to the next node. The warm-up uses only the first load. */
-async function compare(loads: readonly Load[]): Promise<Result[]> {
+/** The brokers take turns, and each round connects to the next node. The warm-up uses only the first `warmedCount` loads. */
+async function compare(loads: readonly Load[], warmedCount = 1): Promise<Result[]> {
   const all: (Measurement & { readonly broker: AmqpBroker })[] = []
   for (let round = 0; round < warmUpRounds + rounds; round++) {
     const isWarmUp = round < warmUpRounds
-    for (const load of isWarmUp ? loads.slice(0, 1) : loads)
+    for (const load of isWarmUp ? loads.slice(0, warmedCount) : loads)
       for (const broker of turns([ours, theirs], round)) {
         const measurements = await load(broker, broker.urls[round % nodeCount] as string)
         console.error(isWarmUp ? 'warm-up' : 'round', broker.name, ...measurements.map(({ value, unit }) => `${show(value)} ${unit}`))
