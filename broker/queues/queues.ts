@@ -60,6 +60,7 @@ import { mixedOrderingMessage, rateLimitedWarning } from './warnings.ts'
 export type QueuesDeps = {
   readonly router: Router
   readonly failingTasks: FailingTasks
+  readonly isUpToDate: () => boolean
   readonly stateMemory: StateMemory
   readonly transactions: Pick<Transactions, 'inquire'>
   readonly moveTasks: { tick(state: QueueState): Promise<void> }
@@ -308,6 +309,13 @@ export class Queues {
   }
 
   async #decide(topic: string, queueId: QueueId, request: RoundRequest): Promise<RoundResponse> {
+    const { config, isUpToDate, view } = this.#broker
+    // Without its lease, a leader may have missed a confirmed pause. A former leader still reports its last settlements.
+    if (!isUpToDate() && view.image.topics.get(topic)?.partitions[queueId.partition]?.leader === config.nodeId)
+      throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', `the leader of ${topic}-${queueId.partition} has no current metadata`, {
+        retryAfterMs: 100,
+        outcome: 'failed',
+      })
     return this.#broker.router.toLeader(THIS_NODE, await this.coordinatorOf(queueId), {
       kind: 'idempotent',
       timeoutMs: DECIDE_TIMEOUT_MS,
