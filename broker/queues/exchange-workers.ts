@@ -3,6 +3,9 @@ import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { consumersOf, isRunning } from '../../controller/metadata/topology-lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 
+/** How long after receiving a reservation a node may deliver its messages. It then releases the rest. */
+export const RESERVATION_MS = 50
+
 /** Followed by the reason of the dead letter. Such a worker belongs to no node, and holds a message until its dead letter is written. */
 export const DEAD_LETTER_HOLDER_PREFIX = '_amqp-dead-'
 

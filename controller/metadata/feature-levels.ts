@@ -34,6 +34,7 @@ const FEATURES = {
   'cursor-topic-ids': { level: 9, title: 'topic ids in HTTP cursors' },
   'restored-tails': { level: 9, title: 'restoring a mirror with open transactions' },
   'bounded-cancellations': { level: 9, title: 'a cancellation that keeps newer delayed records' },
+  reservations: { level: 9, title: 'reserving messages for AMQP and STOMP clients' },
   'bounded-purges': { level: 9, title: 'a purge that keeps newer jobs' },
 } as const satisfies Record<string, FeatureRow>
 

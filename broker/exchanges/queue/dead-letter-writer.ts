@@ -71,7 +71,7 @@ export class DeadLetterWriter {
       if (!this.#hasFailed) this.#retryAtMs = 0
       return
     }
-    return lease.holder.settle(lease, 'ack')
+    await lease.holder.settle(lease, 'ack')
   }
 
   /** Must be called periodically, with the store if this node is the home. Never rejects. */

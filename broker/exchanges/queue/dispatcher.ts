@@ -5,6 +5,7 @@ import { backoffMs, sleep } from '../../../protocol/retry.ts'
 import { nextTurn } from '../../../runtime/turns.ts'
 import type { Leases, Taken } from './leases.ts'
 import { EXPIRY_GRACE_MS, expiryOf, type QueueParts } from './queue-parts.ts'
+import type { Reservation } from './reservation.ts'
 
 const POLL_MS = 5000
 const END_POLL_RETRY_MS = 100
@@ -23,6 +24,7 @@ export interface Consumer {
 export class Dispatcher {
   readonly #queue: QueueParts
   readonly #leases: Leases
+  readonly #reservation: Reservation
   /** In the order of their next turns. */
   readonly #consumers = new Set<Consumer>()
   readonly #waiting: (() => void)[] = []
@@ -32,12 +34,11 @@ export class Dispatcher {
   #isPolling = false
   /** Since when consumers have had credit without interruption. A later message is delivered even if its TTL is 0. */
   #waitingSinceMs: number | undefined
-  /** When the last request to a durable queue started (monotonic), if it used all credit. */
-  #filledAtMs: number | undefined
 
-  constructor(queue: QueueParts, leases: Leases) {
+  constructor(queue: QueueParts, leases: Leases, reservation: Reservation) {
     this.#queue = queue
     this.#leases = leases
+    this.#reservation = reservation
     queue.signal.addEventListener('abort', () => this.#endAll())
   }
 
@@ -111,25 +112,22 @@ export class Dispatcher {
   }
 
   async #serve(waitMs: number): Promise<void> {
-    const { broker, options, stored } = this.#queue
-    if (this.#filledAtMs !== undefined) await this.#leases.linger(this.#filledAtMs)
-    const { credit } = this
-    if (credit === 0) return
-    const requestedAtMs = broker.runtime.clock.monotonic()
+    const { broker, options } = this.#queue
     const startedMs = Math.floor(broker.time.now())
     this.#waitingSinceMs ??= startedMs
     const cutoffMs = Math.max(this.#waitingSinceMs, startedMs - EXPIRY_GRACE_MS)
-    const batch = await this.#leases.take(credit, waitMs, () => this.#consumers.size > 0)
-    this.#filledAtMs = stored.node === undefined && batch.length === credit ? requestedAtMs : undefined
+    const batch = await this.#reservation.take(this.credit, waitMs, () => this.#consumers.size > 0)
     // A consumer whose connection becomes congested still gets its part of this batch.
     const turns = new Set(this.#ready())
-    const settling = new Set<Promise<void>>()
+    const [settling, released] = [new Set<Promise<unknown>>(), new Set<Promise<unknown>>()]
     for (const taken of batch) {
       const isExpired = expiryOf(options, taken) < (taken.attempt > 1 ? broker.time.now() : cutoffMs)
       if (isExpired) settling.add(this.#queue.drop(taken.lease, taken.message, 'expired'))
-      else if (!this.#deliver(turns, taken)) settling.add(this.#leases.settle(taken.lease, 'release'))
+      else if (!this.#deliver(turns, taken)) released.add(this.#leases.settle(taken.lease, 'release'))
     }
-    await Promise.all(settling)
+    // The reserved messages must not overtake the released ones.
+    if (released.size > 0) released.add(this.#reservation.end())
+    if (settling.size + released.size > 0) await Promise.all(settling.union(released))
   }
 
   #deliver(turns: Set<Consumer>, taken: Taken): boolean {

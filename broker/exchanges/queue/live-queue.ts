@@ -1,17 +1,17 @@
 /** This node's handle on a queue, which all its sessions share. The queue's *home* is its partition leader, or the node that has it in memory. */
-import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { consumersOf } from '../../../controller/metadata/topology-lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { QueueHomeResponse } from '../../../protocol/gen/tidemark/v1/exchange_nodes.ts'
 import type { StoredQueue } from '../../../protocol/gen/tidemark/v1/topology.ts'
 import { NODE_ACCESS } from '../../access/access.ts'
+import { groupConfigOf } from '../../groups/group-config.ts'
 import { Batcher } from '../../limits/batcher.ts'
 import type { TaskSubject } from '../../limits/failing-tasks.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { Caller, RoutedCall } from '../../records/router.ts'
 import { type QueueOptions, queueOptionsOf } from '../arguments.ts'
 import { argumentsOf } from '../fields.ts'
-import { titleOf } from '../names.ts'
+import { queueNameOf, titleOf } from '../names.ts'
 import { CALL_TIMEOUT_MS, type ExchangeDeps, type Usage } from '../services.ts'
 import { DurableStore } from '../stores/durable-store.ts'
 import { MemoryStore } from '../stores/memory-store.ts'
@@ -24,6 +24,7 @@ import { Dispatcher } from './dispatcher.ts'
 import { type Lease, Leases, type Taken } from './leases.ts'
 import { type Append, MemoryWait } from './memory-wait.ts'
 import { type DeathReason, expiryOf, type QueueParts } from './queue-parts.ts'
+import { Reservation } from './reservation.ts'
 import { Upkeep } from './upkeep.ts'
 
 const UNLIMITED_CREDIT = 2 ** 40
@@ -55,6 +56,10 @@ export class LiveQueue implements QueueParts {
   /** The consumers have their own worker, so that their long poll does not delay `get` and the upkeep. */
   readonly #consumerLeases: Leases
   readonly #leases: Leases
+  readonly #consumerReservation: Reservation
+  readonly #getReservation: Reservation
+  /** The ready messages at the last count for a `get`, adjusted by this node's gets and publishes since. */
+  #getCount = 0
   /** Undefined for a durable queue. */
   readonly #memoryWait: MemoryWait | undefined
   readonly #appends = new Batcher<Append, void>((appends) => this.#write(appends))
@@ -63,8 +68,11 @@ export class LiveQueue implements QueueParts {
   readonly #reviews = new Batcher<boolean, QueueHomeResponse>((uses) =>
     this.#callHome({ $case: 'review', value: { isUse: uses.includes(true) } }),
   )
+  readonly #recoveries = new Batcher<undefined, void>(async () => {
+    // After that time, the leases have expired anyway.
+    await this.#callHome({ $case: 'recover', value: this.broker.view.image.version }, LEASE_MS).catch(() => {})
+  })
   #upkeep: Upkeep | undefined
-  #recovery: { readonly nodes: MetadataImage['nodes']; readonly done: Promise<unknown> } | undefined
   #isDeleted = false
 
   constructor(host: QueueHost, stored: StoredQueue) {
@@ -81,9 +89,18 @@ export class LiveQueue implements QueueParts {
     else if (stored.node.nodeId === broker.config.nodeId) this.store = new MemoryStore(broker, host.usage, stored.resource, signal)
     else this.store = remoteStore(broker, (call, retryMs) => this.#callHome(call, retryMs))
     this.#memoryWait = stored.node && new MemoryWait(this, this.store)
-    this.#leases = new Leases(broker, this.store, signal)
-    this.#consumerLeases = new Leases(broker, this.store, signal)
-    this.dispatcher = new Dispatcher(this, this.#consumerLeases)
+    const leaderEpoch = (): number | undefined => broker.view.image.topics.get(stored.resource)?.partitions[0]?.leaderEpoch
+    // A requeued message must precede the reserved ones.
+    const parts = { broker, store: this.store, signal, leaderEpoch, onReturn: (): void => void this.endReservations() }
+    this.#leases = new Leases(parts)
+    this.#consumerLeases = new Leases(parts)
+    const { group } = queueNameOf(stored.resource)
+    // A length limit needs a count for each publish.
+    const mayReserve = stored.node === undefined && !Number.isFinite(this.options.lengthMax)
+    const isAllowed = (): boolean => mayReserve && broker.isUpToDate() && !groupConfigOf(broker.view.image, group).paused
+    this.#getReservation = new Reservation({ runtime: broker.runtime, leases: this.#leases, isAllowed })
+    this.#consumerReservation = new Reservation({ runtime: broker.runtime, leases: this.#consumerLeases, isAllowed })
+    this.dispatcher = new Dispatcher(this, this.#consumerLeases, this.#consumerReservation)
   }
 
   /** Undefined unless this node is the home. */
@@ -119,13 +136,14 @@ export class LiveQueue implements QueueParts {
     return (await this.#callHome({ $case: 'remaining', value: true })).count === 0
   }
 
-  /** Resolves when the home has requeued the messages of failed nodes, which must precede newer ones. Never rejects. */
-  async recover(): Promise<void> {
-    const { nodes, version } = this.broker.view.image
-    // After that time, the leases have expired anyway.
-    if (this.#recovery?.nodes !== nodes)
-      this.#recovery = { nodes, done: this.#callHome({ $case: 'recover', value: version }, LEASE_MS).catch(() => {}) }
-    await this.#recovery.done
+  /** Resolves when the messages of failed nodes and of reservations are ready again, because they must precede newer ones. Never rejects. */
+  recover(): Promise<void> {
+    return this.#recoveries.add(undefined)
+  }
+
+  /** Resolves when this node has released the messages that it has reserved. Never rejects. */
+  async endReservations(): Promise<void> {
+    await Promise.all([this.#getReservation.end(), this.#consumerReservation.end()])
   }
 
   /** Has the home apply the TTL and the length limit now. If that fails, its next tick applies them. */
@@ -133,11 +151,20 @@ export class LiveQueue implements QueueParts {
     void this.#reviews.add(false)
   }
 
-  async takeOne(): Promise<Taken | undefined> {
+  /** Takes the next message, and counts the others. Unless the message is reserved, `flush` must first complete the caller's settlements. */
+  async get(flush: () => Promise<void>): Promise<{ readonly taken: Taken; readonly count: number } | undefined> {
     const { router, time } = this.broker
-    for (;;) {
-      const [taken] = await router.retry({ access: NODE_ACCESS }, router.failoverMs, () => this.#leases.take(1))
-      if (taken === undefined || expiryOf(this.options, taken) > time.now()) return taken
+    for (let isCounted = false; ;) {
+      let [taken] = this.#getReservation.takeReserved(1)
+      if (taken === undefined) {
+        if (!isCounted) this.#getCount = await flush().then(() => this.count(true))
+        if (!isCounted && this.#getCount === 0) return undefined
+        isCounted = true
+        ;[taken] = await router.retry({ access: NODE_ACCESS }, router.failoverMs, () => this.#getReservation.take(1))
+      }
+      if (taken === undefined) return undefined
+      this.#getCount = Math.max(0, this.#getCount - 1)
+      if (expiryOf(this.options, taken) > time.now()) return { taken, count: this.#getCount }
       await this.drop(taken.lease, taken.message, 'expired')
     }
   }
@@ -169,7 +196,11 @@ export class LiveQueue implements QueueParts {
     }
     if ($case === 'count') return { count: await (store as HomeStore).countReady(), leased: [] }
     if ($case === 'remaining') return { count: await this.#countRemaining(upkeep), leased: [] }
-    if ($case === 'recover') return upkeep.recover(value).then(() => ({ count: 0, leased: [] }))
+    if ($case === 'recover') {
+      await upkeep.recover(value)
+      if (store instanceof DurableStore) await store.awaitReservations()
+      return { count: 0, leased: [] }
+    }
     if (!(store instanceof MemoryStore)) throw invalidRequest(`${this.subject.name} is not temporary`)
     if ($case === 'append') return { count: store.appendOnce(value.nodeId, value.appendId, value.messages), leased: [] }
     if ($case === 'work') return { count: 0, leased: await store.work(value) }
@@ -178,8 +209,8 @@ export class LiveQueue implements QueueParts {
   }
 
   tick(nowMs: number): void {
-    this.#leases.extendDue(nowMs)
-    this.#consumerLeases.extendDue(nowMs)
+    this.#leases.tick(nowMs)
+    this.#consumerLeases.tick(nowMs)
     if (this.store instanceof MemoryStore) this.store.expireLeases()
     const { upkeep } = this
     void upkeep?.tick()
@@ -213,6 +244,7 @@ export class LiveQueue implements QueueParts {
     }
     // The home may have seen a deletion first. The messages then count as deleted with the queue.
     if (!this.signal.aborted && results.some((result) => result instanceof TidemarkError)) await this.broker.catchUp.sync()
+    this.#getCount += messages.filter(({ delayMs }, at) => results[at] === 'stored' && delayMs === 0).length
     const kept = this.deletion.mayBePending('empty') ? await this.#keepMessages() : 'stored'
     for (const [at, { done }] of appends.entries()) done(kept !== 'stored' || this.#isDeleted ? kept : (results[at] ?? 'full'))
     const mayExpire = deadLetterExchange !== undefined && messages.some((message) => Number.isFinite(message.ttlMs ?? ttlMs))

@@ -23,6 +23,8 @@ export class SessionChannel implements types.Channel {
   readonly #deliveries: Deliveries
   readonly #consumers: Consumers
   readonly #openTransactions = new Set<Transaction>()
+  /** The ids of the durable queues that `get` has taken messages from. */
+  readonly #polledIds = new Set<string>()
   #transaction: Transaction | undefined
   /** The last asynchronous method. */
   #running: Promise<unknown> | undefined
@@ -95,17 +97,18 @@ export class SessionChannel implements types.Channel {
   }
 
   get(name: string, noAck: boolean): ReturnType<types.Channel['get']> {
-    return this.#run(async () => {
+    const method = async (): ReturnType<types.Channel['get']> => {
       await this.#awaitConsumeQuota()
       const queue = this.#scope.queue('read', name)
       this.#scope.authorizeGroup('read', queue.stored)
       if (!noAck && isReserveFull(this.#scope.node))
         throw new ExchangeError('PRECONDITION_FAILED', 'unacknowledged messages fill the memory of the node (limits.state_memory)')
-      const count = await queue.count(true)
-      const taken = count === 0 ? undefined : await queue.takeOne()
+      const got = await queue.get(() => this.#deliveries.flush())
+      if (got !== undefined && queue.stored.node === undefined) this.#polledIds.add(queue.stored.id)
       // A closing channel requeues the message.
-      return taken && { ...this.#deliveries.add(queue, taken, noAck && this.#closing === undefined), messageCount: count - 1 }
-    })
+      return got && { ...this.#deliveries.add(queue, got.taken, noAck && this.#closing === undefined), messageCount: got.count }
+    }
+    return this.#run(method, () => this.#publisher.flush())
   }
 
   settle(tag: number, isMultiple: boolean, outcome: types.Outcome): void {
@@ -156,8 +159,9 @@ export class SessionChannel implements types.Channel {
   }
 
   async flush(): Promise<void> {
-    await this.#publisher.flush()
-    await this.#deliveries.flush()
+    await this.#complete()
+    if (this.#deliveries.hasLostSettlement)
+      this.#events.failed(new ExchangeError('CONNECTION_FORCED', 'a queue was unreachable, and may redeliver acknowledged messages'))
   }
 
   close(): Promise<void> {
@@ -192,15 +196,21 @@ export class SessionChannel implements types.Channel {
     await Promise.allSettled([this.#running])
     for (const transaction of [this.#transaction, ...this.#openTransactions]) transaction?.rollback()
     this.#deliveries.requeueAll('abandon')
-    await this.flush()
+    const polled = [...this.#polledIds].flatMap((id) => this.#scope.node.queues.get(id) ?? [])
+    await Promise.all([this.#complete(), ...polled.map((queue) => queue.endReservations())])
     await this.#consumers.cancelAll()
     this.#onClosed()
   }
 
-  #run<Result>(method: () => Promise<Result>): Promise<Result> {
+  async #complete(): Promise<void> {
+    await this.#publisher.flush()
+    await this.#deliveries.flush()
+  }
+
+  #run<Result>(method: () => Promise<Result>, flush = (): Promise<void> => this.#complete()): Promise<Result> {
     // One STOMP frame can need several methods. A consumer that is added after closing would stay forever.
     if (this.#closing !== undefined) return Promise.reject(new ExchangeError('CONNECTION_FORCED', 'the channel is closed'))
-    const result = this.flush()
+    const result = flush()
       .then(() => this.#scope.node.topology.refresh())
       .then(method)
     this.#running = result.catch((error: unknown) => this.#scope.recordError(error))

@@ -108,6 +108,7 @@ export class Consumers {
     queue.dispatcher.remove(consumer)
     held.stopWaiting()
     await queue.dispatcher.catchUp()
+    await queue.endReservations()
     node.consumerIds.delete(consumer.id)
     if (queue.signal.aborted) return
     const wasAdded = findEntry(node.broker.view.image.topology, entry) !== undefined

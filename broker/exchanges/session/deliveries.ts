@@ -3,7 +3,7 @@ import type { Message } from '../message.ts'
 import { ExchangeError } from '../operations/exchange-error.ts'
 import { decodeProperties, encodeProperties } from '../operations/field-codec.ts'
 import { deliveryBytesOf, releaseDelivery } from '../queue/delivery-memory.ts'
-import type { Lease, Taken } from '../queue/leases.ts'
+import type { Lease, Leases, Taken } from '../queue/leases.ts'
 import type { LiveQueue } from '../queue/live-queue.ts'
 import type { Delivery, Outcome } from '../session-types.ts'
 import { type Action, LEASE_MS, type QueuedMessage, sizeOf } from '../stores/store.ts'
@@ -28,8 +28,10 @@ export class Deliveries {
   readonly #scope: Scope
   /** In the order of their tags. */
   #unacked = new Map<number, Unacked>()
-  readonly #settling = new Set<Promise<void>>()
+  readonly #settling = new Map<Promise<unknown>, Leases>()
   #lastTag = 0
+  /** True once a settlement may have been too late, so that its message can be redelivered. */
+  hasLostSettlement = false
 
   constructor(scope: Scope) {
     this.#scope = scope
@@ -59,7 +61,7 @@ export class Deliveries {
   add(queue: LiveQueue, { lease, message, attempt }: Taken, noAck: boolean, onSettled?: Unacked['onSettled']): Delivery {
     const { isQuorum } = queue.options
     const delivery = this.next(isQuorum && attempt > 1 ? withDeliveryCount(message, attempt - 1) : message, attempt > 1)
-    if (noAck) this.#track(lease.holder.settle(lease, 'ack'))
+    if (noAck) this.#track(lease, lease.holder.acknowledge(lease))
     else {
       const { tag } = delivery
       this.#scope.node.usage.retainedBytes += deliveryBytesOf(queue, message)
@@ -93,11 +95,14 @@ export class Deliveries {
     const isRequeued = outcome === 'requeue' || outcome === 'abandon'
     if (outcome === 'reject' || (isRequeued && lease.attempt > queue.options.redeliveriesMax)) {
       // The credit returns afterwards, so that a slow target slows the consumer.
-      this.#track(queue.drop(lease, message, outcome === 'reject' ? 'rejected' : 'delivery_limit').then(() => this.#release(unacked)))
+      this.#track(
+        lease,
+        queue.drop(lease, message, outcome === 'reject' ? 'rejected' : 'delivery_limit').then(() => this.#release(unacked)),
+      )
       return
     }
     if (outcome === 'committed') lease.holder.forget(lease)
-    else this.#track(lease.holder.settle(lease, isRequeued ? requeueActionOf(unacked, outcome) : outcome))
+    else this.#track(lease, isRequeued ? lease.holder.settle(lease, requeueActionOf(unacked, outcome)) : lease.holder.acknowledge(lease))
     this.#release(unacked)
   }
 
@@ -105,9 +110,10 @@ export class Deliveries {
     for (const unacked of this.select(0, true)) this.settle(unacked, outcome)
   }
 
-  /** Resolves when the settlements so far are stored. */
+  /** Resolves when the settlements so far are stored, or have failed. */
   async flush(): Promise<void> {
-    await Promise.all(this.#settling)
+    for (const holder of this.#settling.values()) holder.flush()
+    await Promise.all(this.#settling.keys())
   }
 
   #release({ queue, message, onSettled }: Unacked): void {
@@ -116,10 +122,13 @@ export class Deliveries {
     onSettled?.(bytes)
   }
 
-  #track(settled: Promise<void>): void {
+  #track({ holder }: Lease, settled: Promise<unknown>): void {
     if (this.#settling.has(settled)) return
-    this.#settling.add(settled)
-    void settled.then(() => this.#settling.delete(settled))
+    this.#settling.set(settled, holder)
+    void settled.then((isStored) => {
+      this.#settling.delete(settled)
+      if (isStored === false) this.hasLostSettlement = true
+    })
   }
 }
 

@@ -90,7 +90,7 @@ export class DurableStore implements HomeStore {
     return refusals.map((refusal) => refusal ?? (written.next().value as WrittenRecord).error ?? 'stored')
   }
 
-  async work({ worker, settlements, max, waitMs, endsPoll, retires, received }: MessageWork): Promise<LeasedMessage[]> {
+  async work({ worker, settlements, max, waitMs, endsPoll, retires, received }: MessageWork, reserve = 0): Promise<LeasedMessage[]> {
     const request = {
       ...requestOf({ ...this.#name, worker }, 0, { ...NO_JOBS, max, leaseMs: LEASE_MS, attemptsMax: UNLIMITED_ATTEMPTS }, waitMs),
       maxBytes: WORK_BYTES_MAX,
@@ -101,9 +101,12 @@ export class DurableStore implements HomeStore {
       })),
       isLeaving: endsPoll,
       retirement: retires ? { received } : undefined,
+      reserve: reserve || undefined,
     }
-    const { jobs } = await routeWork(this.#context, this.#broker, request, 0)
-    return jobs.map(({ record, attempt }) => this.#leased(record, attempt))
+    const { jobs, lost } = await routeWork(this.#context, this.#broker, request, 0)
+    // The home may have requeued the message because this node is fenced. Its sessions must end before they confirm the acknowledgement.
+    if (lost.some(({ outcome }) => outcome.kind === 'done')) await this.#broker.catchUp.sync()
+    return jobs.map(({ record, attempt, isReserved, isAhead }) => this.#leased(record, attempt, isReserved, isAhead))
   }
 
   async purge(): Promise<void> {
@@ -151,11 +154,24 @@ export class DurableStore implements HomeStore {
     }
   }
 
+  /** The coordinator delays every lookup until the nodes have reported on their reservations. This one finds nothing. */
+  async awaitReservations(): Promise<void> {
+    const page = { ...this.#name, partition: 0, maxJobs: 1, state: 'leased', fromOffset: this.#endOffset }
+    if (!this.isDrained) await peekJobs(this.#context, this.#broker, page)
+  }
+
   get #endOffset(): number {
     return this.#broker.partitions.find(this.#name.topic, 0, undefined).stableOffset
   }
 
-  #leased(record: RecordView, attempt: number): LeasedMessage {
-    return { offset: record.offset, attempt, enqueuedMs: record.timestampMs, message: messageOf(record, this.#queue.name) }
+  #leased(record: RecordView, attempt: number, isReserved?: boolean, isAhead?: boolean): LeasedMessage {
+    return {
+      offset: record.offset,
+      attempt,
+      isReserved,
+      isAhead,
+      enqueuedMs: record.timestampMs,
+      message: messageOf(record, this.#queue.name),
+    }
   }
 }

@@ -1,10 +1,11 @@
 /** The storage of one queue. Everything else treats durable and temporary queues alike. */
 import type * as wire from '../../../protocol/gen/tidemark/v1/exchange_nodes.ts'
 import { DEAD_LETTER_HOLDER_PREFIX } from '../../queues/exchange-workers.ts'
+import type { DeliveredJob } from '../../queues/leader/job-request.ts'
 import type { Message } from '../message.ts'
 
 export type QueuedMessage = wire.QueuedMessage
-export type LeasedMessage = wire.LeasedMessage & { readonly message: QueuedMessage }
+export type LeasedMessage = wire.LeasedMessage & Pick<DeliveredJob, 'isReserved' | 'isAhead'> & { readonly message: QueuedMessage }
 
 /** A message whose dead letter is not written yet. */
 export type DeadMessage = LeasedMessage & { readonly worker: string }
@@ -28,8 +29,8 @@ export const WORK_BYTES_MAX: number = 1024 * 1024
 export interface Store {
   /** Returns one result per message. Retries during a failover, without duplicates. Dead letters may use the reserve of a full disk. */
   append(messages: readonly QueuedMessage[], areDeadLetters?: boolean): Promise<AppendResult[]>
-  /** Makes one attempt. Waits for messages only if the request has no settlements. */
-  work(request: wire.MessageWork): Promise<LeasedMessage[]>
+  /** Makes one attempt. Waits for messages only if the request has no settlements. A durable queue may add `reserve` reserved ones. */
+  work(request: wire.MessageWork, reserve?: number): Promise<LeasedMessage[]>
   /** Removes the ready messages. */
   purge(): Promise<void>
 }

@@ -6,6 +6,7 @@
  * (`../leader/partition-queue.ts`), which calls the coordinator.
  */
 import { gapsOf } from '../../../controller/metadata/archives.ts'
+import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import type { MetadataView } from '../../../controller/feed/metadata-view.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -46,7 +47,7 @@ import { isDeadLetterHolder } from '../exchange-workers.ts'
 import { Draft } from '../state/draft.ts'
 import { deleteState, expireJobs, expireOldJobs, purge, restart } from '../state/finish-jobs.ts'
 import type { ScannedRange } from '../state/intake.ts'
-import { AdvanceRecall, type RecallParts } from './advance-recall.ts'
+import { Reports, type ReportsParts } from './reports.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
 import { activeTaskOf, isMovingBatch } from '../move-tasks/task-state.ts'
 import { HeldPermits, type PermitParts } from '../limits/concurrency/partition-permits.ts'
@@ -79,7 +80,7 @@ export type QueueShard = Shard<LiveQueue, QueueRecord>
 
 export interface CoordinatorParts
   extends Pick<QueueTransactionsParts, 'inquire' | 'wakeLeader'>,
-    Pick<RecallParts, 'requestReport'>,
+    Pick<ReportsParts, 'requestReport'>,
     Pick<PermitParts, 'requestPermits'>,
     Pick<ArchiverParts, 'resultsTopic' | 'retentionCheckMs'>,
     Pick<DeadLetterMoverParts, 'deadLetters'> {
@@ -104,7 +105,7 @@ export interface CoordinatorParts
 
 export class QueueCoordinator {
   readonly topic: InternalTopic
-  readonly advanceLeases: AdvanceRecall
+  readonly reports: Reports
   readonly #parts: CoordinatorParts
   readonly #shards: Shards<LiveQueue, QueueRecord>
   readonly #transactions: QueueTransactions
@@ -123,7 +124,7 @@ export class QueueCoordinator {
     this.topic = parts.topic
     this.#transactions = new QueueTransactions({ ...parts, nowMs: (shard) => this.#nowMs(shard) })
     this.#archiver = new Archiver({ ...parts, shards: () => this.shards() })
-    this.advanceLeases = new AdvanceRecall(parts)
+    this.reports = new Reports(parts)
     this.#permits = new HeldPermits(parts)
     this.#deadLetters = new DeadLetterMover(parts)
     this.#shards = new Shards({
@@ -174,7 +175,7 @@ export class QueueCoordinator {
     const key = queueKey(queueId)
     const shard = await this.#shards.shardOf(key)
     await this.#checkTopic(topic, queueId)
-    const { settings, view } = this.#parts
+    const { settings, view, runtime } = this.#parts
     const config = view.image.topics.get(topic)?.config
     const known = shard.entities.get(key)?.state
     const limits = {
@@ -206,11 +207,13 @@ export class QueueCoordinator {
         jobCutoff && jobCutoff.leaderEpoch === request.leader?.epoch && this.#isCurrent(queueId, jobCutoff) ? jobCutoff.offset : 0
       const advance = this.#allowedAdvance(queue, request)
       const latestLeaderEpoch = this.#observeLeader(queue, request)
+      const mayReserve = this.#mayReserve(queue, calls)
       const result = decideRound(
         queue.state,
         { ...request, calls, policy, advance },
-        { ...limits, leasesMax, partitionCount, nowMs, cutoffOffset, latestLeaderEpoch },
+        { ...limits, leasesMax, partitionCount, nowMs, cutoffOffset, latestLeaderEpoch, mayReserve },
       )
+      if (mayReserve) queue.reservedAtMs = runtime.clock.monotonic()
       const respond = () => {
         if (result.isDeferred !== true) queue.watch.report(calls, result.results)
         return { live: queue, results: result.results, hasSkippedJobs: result.hasSkippedJobs, isDeferred: result.isDeferred }
@@ -242,11 +245,17 @@ export class QueueCoordinator {
     return queue.latestLeaderEpoch
   }
 
+  #mayReserve(queue: LiveQueue, calls: readonly WorkerCall[]): boolean {
+    const isWanted = calls.some(({ wanted }) => (wanted.reserve ?? 0) > 0)
+    return isWanted && this.reports.allowsReservation(queue) && allNodesSupport(this.#parts.view.image, 'reservations')
+  }
+
   #allowedAdvance(queue: LiveQueue, { advance }: RoundRequest): RoundRequest['advance'] {
     if (advance?.wanted === undefined) return advance
     const { report, wanted } = advance
-    if (this.advanceLeases.isRecalling(queue)) return { report }
-    return { report, wanted: { ...wanted, leaseMs: wanted.leaseMs + LEASE_GRACE_MS } }
+    if (this.reports.isRecalling(queue)) return { report }
+    const endOffset = wanted.endOffset && allNodesSupport(this.#parts.view.image, 'reservations') ? wanted.endOffset : undefined
+    return { report, wanted: { ...wanted, endOffset, leaseMs: wanted.leaseMs + LEASE_GRACE_MS } }
   }
 
   /** Returns the unused permits of a holding that an earlier coordinator or a failed request has left in the pool. */
@@ -260,10 +269,10 @@ export class QueueCoordinator {
     await this.#transactions.applyMarker(await this.#shards.shardOf(key), key, marker)
   }
 
-  /** Like `list`, but also counts the jobs that are running under advance leases. */
+  /** Like `list`, but waits for the reports on advance leases and reservations. */
   async listCurrent(filter: Sent<ListQueueStatesRequest>): Promise<QueueListing> {
     const queues = this.shards().flatMap((shard) => [...queuesOf(shard, filter)])
-    await Promise.all(queues.flatMap((queue) => this.advanceLeases.recall(queue) ?? []))
+    await Promise.all(queues.flatMap((queue) => this.reports.recall(queue) ?? []))
     return this.list(filter)
   }
 
@@ -291,7 +300,7 @@ export class QueueCoordinator {
 
   /** Returns up to `maxJobs` of the queue's oldest unfinished jobs, without leasing them. */
   async peek(request: PeekQueueStateRequest): Promise<PeekQueueStateResponse> {
-    if (request.maxJobs > 0) await this.advanceLeases.recall(await this.inspect(request, (queue) => queue))
+    if (request.maxJobs > 0) await this.reports.recall(await this.inspect(request, (queue) => queue))
     return this.inspect(request, ({ state }) => {
       const { nextOffset, initialPartitionCount, isProvisional, retryCount } = state.progress ?? {}
       const jobs = oldestOf(state, request)
@@ -365,7 +374,7 @@ export class QueueCoordinator {
       if (state.isGone) this.#checkQueueLimit(topic, queueId)
       return restart(state, offset, this.#partitionCount(topic))
     }
-    await this.advanceLeases.after(shard.entities.get(key), () => shard.changeInPieces(key, decide))
+    await this.reports.after(shard.entities.get(key), () => shard.changeInPieces(key, decide))
   }
 
   async reportRetention(report: ReportRetentionRequest): Promise<void> {
@@ -427,13 +436,13 @@ export class QueueCoordinator {
     key: string,
     decide: (queue: LiveQueue, nowMs: number) => Decision<QueueRecord, Result>,
   ): Promise<Result> {
-    return this.advanceLeases.after(shard.entities.get(key), () => this.#change(shard, key, decide))
+    return this.reports.after(shard.entities.get(key), () => this.#change(shard, key, decide))
   }
 
-  /** Throws a retriable error if a job may be running under an advance lease. */
-  #checkReported(topic: string, { progress, queueId: { group, partition } }: QueueState): void {
-    if (openAdvanceLease(progress) === undefined) return
-    const message = `the leader of ${topic}-${partition} has not reported yet whether group ${group} is running a job; try again`
+  /** Throws a retriable error if a job may be running under an advance lease or a reservation. */
+  #checkReported(topic: string, { progress, reservedCount, queueId: { group, partition } }: QueueState): void {
+    if (openAdvanceLease(progress) === undefined && reservedCount === 0) return
+    const message = `a node has not reported yet which jobs of ${topic}-${partition} group ${group} is running; try again`
     throw new TidemarkError('LEADER_NOT_AVAILABLE', message, { retryAfterMs: 100, outcome: 'failed' })
   }
 
@@ -582,10 +591,11 @@ function queuesOf(shard: QueueShard, { group = '', topicId = '', topicIds = [] }
 
 /** The lease durations exclude `graceMs`. */
 function answerOf(result: WorkerResult, nowMs: number, graceMs: number): WorkerResponse {
-  const leased = result.leased.map(({ offset, attempt, untilMs, isSuspect, isLast, uncountedAttempts, expiresMs }) => ({
+  const leased = result.leased.map(({ offset, attempt, untilMs, isSuspect, isLast, isReserved, uncountedAttempts, expiresMs }) => ({
     offset,
     attempt,
     isLast,
+    isReserved,
     uncountedAttempts,
     leaseMs: Math.max(0, untilMs - nowMs - graceMs),
     startWithinMs: expiresMs && Math.max(0, Math.floor(expiresMs - nowMs)),

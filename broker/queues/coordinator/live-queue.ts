@@ -24,6 +24,10 @@ export class LiveQueue implements Entity<QueueRecord> {
   jobCutoff: JobCutoff | undefined
   /** The latest known epoch of the partition leader. The stored epoch lags behind it until that leader has reported on its log. */
   latestLeaderEpoch: number | undefined
+  /** When this coordinator has last allowed a reservation, or has first found an inherited one (monotonic). */
+  reservedAtMs: number | undefined
+  /** When a request has last finished waiting for a report (monotonic). */
+  recalledAtMs = Number.NEGATIVE_INFINITY
   /** Until this time, the queue shows a warning that its workers disagree on ordering by key. */
   mixedOrderingUntilMs = 0
   readonly deadLetterFailures = new WriteFailures()

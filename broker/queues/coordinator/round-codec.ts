@@ -24,6 +24,7 @@ export function encodeRound(topic: string, queueId: QueueId, request: RoundReque
       leaseMs: wanted.leaseMs,
       attemptsMax: wanted.attemptsMax,
       reportsStart: wanted.reportsStart ?? false,
+      reserve: wanted.reserve,
     })),
     seenFrom: scanned.from,
     seenUpTo: scanned.upTo,
@@ -71,14 +72,16 @@ export function decodeRound(message: DecideJobsRequest): RoundRequest {
   const { leaderEpoch, inheritedEpoch, inheritedUpTo, round, rescanned, hasMixedOrdering, digests, filtered, policy } = message
   const inherited = inheritedEpoch === undefined ? undefined : { epoch: inheritedEpoch, upTo: inheritedUpTo }
   return {
-    calls: calls.map(({ worker, settlements, maxJobs, leaseMs, attemptsMax, retryNow, retirement, reportsStart, reportsResults }) => ({
-      worker,
-      reportsResults,
-      retryNow,
-      retirement,
-      settlements: settlements.map(decodeSettlement),
-      wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart },
-    })),
+    calls: calls.map(
+      ({ worker, settlements, maxJobs, leaseMs, attemptsMax, retryNow, retirement, reportsStart, reportsResults, reserve }) => ({
+        worker,
+        reportsResults,
+        retryNow,
+        retirement,
+        settlements: settlements.map(decodeSettlement),
+        wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart, reserve },
+      }),
+    ),
     scanned: { ...decodeRange({ from: seenFrom, upTo: seenUpTo, offsets, keys, digests, options, redriveDistances }), filtered },
     gaps: message.gaps,
     isDedupeFull: message.isDedupeFull,

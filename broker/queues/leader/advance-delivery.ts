@@ -13,11 +13,21 @@ import type { PendingCall } from './pending-call.ts'
  */
 export const ADVANCE_LEASE_MS = 100
 
+/** The number of offsets that are leased to a node's AMQP and STOMP consumers, whose acknowledgements need no round of their own. */
+const RANGE_OFFSETS = 256
+
 interface HeldLease {
   readonly lease: QueueAdvanceLease
-  readonly poll: PendingCall
+  /** Undefined if the lease is for the next poll of its worker. */
+  readonly poll: PendingCall | undefined
   /** When the lease was requested (monotonic). */
   readonly sentMs: number
+}
+
+interface UsedLease {
+  readonly poll: PendingCall
+  readonly sentMs: number
+  readonly leased: readonly DecidedLease[]
 }
 
 export class AdvanceDelivery {
@@ -42,7 +52,7 @@ export class AdvanceDelivery {
     return this.#timer !== undefined
   }
 
-  /** Ends the previous lease, and requests one on `offset` for the oldest of the `waiting` long polls. */
+  /** Ends the previous lease, and requests one on `offset` for the worker of the oldest of the `waiting` long polls. */
   beginRound(id: number, offset: number, calls: readonly PendingCall[], waiting: readonly PendingCall[]): AdvanceLeaseCall {
     this.drop()
     const { report } = this
@@ -50,42 +60,54 @@ export class AdvanceDelivery {
     const sentMs = this.#clock.monotonic()
     const isFrequent = sentMs - this.#acknowledgedMs < ADVANCE_LEASE_MS
     this.#acknowledgedMs = sentMs
-    const poll = waiting.find(({ isDone, request }) => !isDone && request.wanted.max > 0 && !changesQueue(request))
-    if (!isFrequent || poll === undefined || poll.atMs <= sentMs) return { report }
-    const { worker, wanted, policy, isOrdered } = poll.request
+    const poll = waiting.find(isPoll)
+    // A node sends its consumers' acknowledgements with a request for messages, and polls as soon as that has returned none.
+    const call = poll ?? waiting.find(({ isDone, servesConsumers }) => !isDone && servesConsumers)
+    if (!isFrequent || call === undefined || call.atMs <= sentMs) return { report }
+    const { worker, wanted, policy, isOrdered } = call.request
     // Only with `reportsStart` is an expiry excused, so that a job which a failover has left undelivered keeps its attempts.
-    if (wanted.reportsStart !== true || policy !== undefined || isOrdered) return { report }
-    const lease = { id, offset, worker, leaseMs: wanted.leaseMs, attemptsMax: wanted.attemptsMax, isVoid: false }
-    this.#requested = { lease, poll, sentMs }
+    if ((wanted.reportsStart !== true && !call.servesConsumers) || policy !== undefined || isOrdered) return { report }
+    const isAlone = waiting.every(({ request }) => request.worker === worker || request.wanted.max === 0)
+    const endOffset = call.servesConsumers && isAlone ? offset + RANGE_OFFSETS : undefined
+    const lease = { id, offset, endOffset, worker, leaseMs: wanted.leaseMs, attemptsMax: wanted.attemptsMax, isVoid: false }
+    this.#requested = { lease, poll: endOffset === undefined ? poll : undefined, sentMs }
     return { report, wanted: lease }
   }
 
   /** Call with every response. If an earlier one was lost, it can show that the lease of that round was granted. */
-  endRound({ advanceLeaseId, isDeferred }: RoundResponse): void {
+  endRound({ advanceLeaseId, advanceLeaseEnd, isDeferred }: RoundResponse): void {
     const requested = this.#requested
     if (advanceLeaseId !== this.report?.id) this.report = undefined
     if (requested === undefined || advanceLeaseId !== requested.lease.id) return
     this.#requested = undefined
-    this.report = { id: advanceLeaseId, isUnused: true }
-    if (isDeferred !== true) this.#usable = requested
+    this.report = { id: advanceLeaseId, isUnused: true, offsets: [] }
+    if (isDeferred !== true) this.#usable = { ...requested, lease: { ...requested.lease, endOffset: advanceLeaseEnd } }
     this.#timer = this.#timers.after(ADVANCE_LEASE_MS, () => this.end())
   }
 
-  /** Uses the lease if the scan has found exactly its job, and its poll is among the authorized `calls`. */
-  take({ jobs }: ScannedRange, calls: readonly PendingCall[]): (HeldLease & { readonly leased: DecidedLease }) | undefined {
+  /**
+   * Uses the lease for the scanned jobs, if its worker's poll is among the authorized `calls`. If others are waiting too, only a round can
+   * divide several jobs among them.
+   */
+  take({ jobs, filtered = [] }: ScannedRange, calls: readonly PendingCall[]): UsedLease | undefined {
     const held = this.#usable
-    if (held === undefined || held.poll.isDone || jobs.length !== 1 || !calls.includes(held.poll)) return undefined
-    const { id, offset, leaseMs, attemptsMax } = held.lease
-    const report = reportOn(id, offset, jobs[0])
-    if (report.token === undefined || this.#clock.monotonic() - held.sentMs >= ADVANCE_LEASE_MS) return undefined
-    this.#usable = undefined
-    this.report = report
-    return { ...held, leased: { offset, attempt: 1, leaseMs, isSuspect: false, isLast: attemptsMax === 1 } }
+    if (held === undefined || this.#clock.monotonic() - held.sentMs >= ADVANCE_LEASE_MS) return undefined
+    const { id, offset, endOffset, worker, leaseMs, attemptsMax } = held.lease
+    const poll = held.poll ?? calls.find((call) => isPoll(call) && call.request.worker === worker)
+    const isShared = endOffset === undefined ? jobs.length !== 1 : calls.length > 1 || filtered.length > 0
+    if (poll === undefined || poll.isDone || !calls.includes(poll) || isShared) return undefined
+    const report = reportOn(id, offset, endOffset, jobs.slice(0, poll.request.wanted.max))
+    const offsets = report.token === undefined ? report.offsets : [offset]
+    if (offsets.length === 0) return undefined
+    if (endOffset === undefined) this.#usable = undefined
+    this.report = { ...report, offsets: [...(this.report?.offsets ?? []), ...report.offsets], isExact: true }
+    const lease = { attempt: 1, leaseMs, isSuspect: false, isLast: attemptsMax === 1, isAhead: endOffset !== undefined || undefined }
+    return { poll, sentMs: held.sentMs, leased: offsets.map((at) => ({ offset: at, ...lease })) }
   }
 
   /** Ends an unused lease whose poll has ended. */
   review(): void {
-    if (this.#usable?.poll.isDone === true) this.end()
+    if (this.#usable?.poll?.isDone === true) this.end()
   }
 
   /** Ends the lease, and has it reported at once. */
@@ -102,9 +124,21 @@ export class AdvanceDelivery {
   }
 }
 
-/** Reports the job as delivered if an advance lease can apply to it: it has no options other than an id. */
-export function reportOn(id: number, offset: number, job: ScannedJob | undefined): AdvanceLeaseReport {
+function isPoll({ isDone, request }: PendingCall): boolean {
+  return !isDone && request.wanted.max > 0 && !changesQueue(request)
+}
+
+/**
+ * Reports those of the scanned jobs as delivered to which an advance lease can apply. A range ends before the first job with options. The
+ * job of a single offset may have an id.
+ */
+export function reportOn(id: number, offset: number, endOffset: number | undefined, jobs: readonly ScannedJob[]): AdvanceLeaseReport {
+  if (endOffset !== undefined) {
+    const count = jobs.findIndex((job) => job.offset >= endOffset || job.options !== undefined)
+    return { id, isUnused: false, offsets: (count < 0 ? jobs : jobs.slice(0, count)).map((job) => job.offset) }
+  }
+  const [job] = jobs
   const { token = '', expiresMs = 0, hasDependencies = false, claim, problem } = job?.options ?? {}
   const isPlain = job?.offset === offset && expiresMs === 0 && !hasDependencies && claim === undefined && problem === undefined
-  return { id, isUnused: false, token: isPlain ? token : undefined }
+  return { id, isUnused: false, token: isPlain ? token : undefined, offsets: [] }
 }

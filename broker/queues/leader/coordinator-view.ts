@@ -89,9 +89,9 @@ export class CoordinatorView {
     this.#isOutdated = true
   }
 
-  /** Moves past a job that was delivered under an advance lease. */
-  skipJob(): void {
-    this.#status &&= { ...this.#status, nextOffset: this.#status.nextOffset + 1 }
+  /** Moves past the jobs that were delivered under an advance lease. */
+  skipTo(nextOffset: number): void {
+    this.#status &&= { ...this.#status, nextOffset }
   }
 
   /** Records the response to a deferred round, which must be repeated. */

@@ -122,13 +122,19 @@ export class JobReader {
     return range
   }
 
-  /** Scans the record at `offset`, if it is committed and retained. */
-  async scanOne(offset: number): Promise<Scan> {
+  /** Scans all records from `from` to `endOffset` (exclusive) that are committed and retained. */
+  async scanAll(from: number, endOffset: number): Promise<Scan> {
     const { name, records, stableOffset } = this.#partition
-    if (offset < records.logStartOffset || offset >= stableOffset) return { from: offset, upTo: offset, jobs: [] }
-    const range = await this.#scanRecords(this.#records, offset, 1, undefined, withoutKey)
-    if (range.upTo > offset) return range
-    throw new TidemarkError('BUSY', `cannot read job ${offset} of ${name}: limits.read_memory is exhausted`, { retryAfterMs: 100 })
+    const jobs: ScannedJob[] = []
+    let upTo = Math.max(from, records.logStartOffset)
+    while (upTo < Math.min(endOffset, stableOffset)) {
+      const range = await this.#scanRecords(this.#records, upTo, endOffset - upTo, undefined, withoutKey)
+      if (range.upTo === upTo)
+        throw new TidemarkError('BUSY', `cannot read job ${upTo} of ${name}: limits.read_memory is exhausted`, { retryAfterMs: 100 })
+      jobs.push(...range.jobs)
+      upTo = range.upTo
+    }
+    return { from, upTo, jobs }
   }
 
   async #scanRecords(

@@ -41,6 +41,10 @@ export interface DeliveredJob {
   readonly isLast?: boolean | undefined
   /** See `uncountedAttemptsOf` in `../state/attempts.ts`. Undefined if there are none. */
   readonly uncountedAttempts?: number | undefined
+  /** See `isReserved` in `../state/queue-state.ts`. */
+  readonly isReserved?: boolean | undefined
+  /** True if the job was delivered under an advance lease with a range of offsets, which the next round ends. */
+  readonly isAhead?: boolean | undefined
 }
 
 export interface JobResponse {

@@ -48,11 +48,22 @@ export class JobShares {
     return this.#view.knownJobsMax / this.#pollsOf(pending).length
   }
 
-  /** Limits the number of requested jobs to about as many as fit into `maxBytes`. Requests no jobs while the queue is paused. */
+  /**
+   * Limits the number of requested jobs to about as many as fit into `maxBytes`. Requests no jobs while the queue is paused. A reservation
+   * leaves at least half of the other jobs to competing workers.
+   */
   leaseRequestOf({ wanted, maxBytes }: JobRequest): LeaseRequest {
-    if (this.#isPaused()) return { ...wanted, max: 0 }
-    const fitting = this.recordBytes === 0 ? wanted.max : Math.ceil(maxBytes / this.recordBytes)
-    return fitting < wanted.max ? { ...wanted, max: Math.max(1, fitting) } : wanted
+    if (this.#isPaused()) return { ...wanted, max: 0, reserve: undefined }
+    const fitting = this.recordBytes === 0 ? Number.POSITIVE_INFINITY : Math.ceil(maxBytes / this.recordBytes)
+    if (fitting < wanted.max) return { ...wanted, max: Math.max(1, fitting), reserve: undefined }
+    if (wanted.reserve === undefined) return wanted
+    const spareCount = Math.max(0, this.#view.knownJobsMax - wanted.max)
+    return { ...wanted, reserve: Math.min(wanted.reserve, fitting - wanted.max, Math.floor(spareCount / 2)) }
+  }
+
+  /** The number of jobs that a round with these requests can lease. */
+  demandOf(requests: readonly JobRequest[]): number {
+    return requests.map((request) => this.leaseRequestOf(request)).reduce((sum, { max, reserve = 0 }) => sum + max + reserve, 0)
   }
 
   /** The requests of a round, each limited to what its worker may lease. */

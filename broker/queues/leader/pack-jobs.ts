@@ -35,7 +35,7 @@ export function packRecords(
   const jobs: DeliveredJob[] = []
   const gone: Settlement[] = []
   let bytes = 0
-  for (const [at, { offset, attempt, leaseMs, isSuspect, isLast, uncountedAttempts }] of leased.entries()) {
+  for (const [at, { offset, attempt, leaseMs, isSuspect, isLast, uncountedAttempts, isReserved, isAhead }] of leased.entries()) {
     const record = records.get(offset)
     if (record === undefined && offset >= upTo) return { jobs, bytes, excess: leased.slice(at), gone }
     if (record === undefined) {
@@ -45,7 +45,16 @@ export function packRecords(
     const recordBytes = encodedBytesOf(record)
     if (jobs.length > 0 && bytes + recordBytes > maxBytes) return { jobs, bytes, excess: leased.slice(at), gone }
     bytes += recordBytes
-    jobs.push({ attempt, leaseMs: Math.max(0, Math.floor(leaseMs - elapsedMs)), record, isSuspect, isLast, uncountedAttempts })
+    jobs.push({
+      attempt,
+      leaseMs: Math.max(0, Math.floor(leaseMs - elapsedMs)),
+      record,
+      isSuspect,
+      isLast,
+      uncountedAttempts,
+      isReserved,
+      isAhead,
+    })
   }
   return { jobs, bytes, excess: [], gone }
 }

@@ -27,12 +27,14 @@ import { packBatches, packRecords, splitOverdue } from './pack-jobs.ts'
 import { PendingCall, type ResponseCallback } from './pending-call.ts'
 import { LeaderPolicies, orderingOf, type SharedQueue } from './leader-policies.ts'
 import {
+  type DecidedLease,
   type LeaseRequest,
   onlyRetires,
+  type QueueStatus,
+  resultBytesOf,
   type RoundPolicy,
   type RoundRequest,
   type RoundResponse,
-  resultBytesOf,
   type Settlement,
   type WorkerCall,
   type WorkerResponse,
@@ -366,7 +368,7 @@ export class PartitionQueue {
       const requests = calls.map(({ request }) => request)
       const { isLeaderAccepted, status } = this.#view
       if (status?.advanceLeaseId !== undefined && status.advanceLeaseId !== this.#advance.report?.id)
-        await this.#inheritAdvanceLease(status.advanceLeaseId, status.nextOffset, requests)
+        await this.#inheritAdvanceLease(status.advanceLeaseId, status, requests)
       let policy = this.#policies.policyOf(requests, this.#ordering.isMixed, partition.stableOffset)
       const rescanned = await this.#rescan(requests, policy)
       let scanned = await this.#scan(requests, policy)
@@ -435,19 +437,20 @@ export class PartitionQueue {
     return filter === undefined && concurrency === undefined && !hasRate && !this.#leasesNothing
   }
 
-  /** Delivers the scanned job without calling the coordinator. Returns undefined unless an advance lease allows that. */
+  /** Delivers scanned jobs without calling the coordinator. Returns undefined unless an advance lease allows that. */
   #deliverInAdvance(calls: readonly PendingCall[], scanned: Scan, policy: RoundPolicy | undefined): Promise<void> | undefined {
     const isAllowed = policy?.ordering === 'none' && policy.perKey === 0 && this.#allowsAdvanceLease
     const taken = isAllowed ? this.#advance.take(scanned, calls) : undefined
     if (taken === undefined) return undefined
-    this.#view.skipJob()
-    return this.#deliver([taken.poll], [{ lost: [], leased: [taken.leased] }], taken.sentMs, undefined)
+    this.#view.skipTo((taken.leased.at(-1) as DecidedLease).offset + 1)
+    return this.#deliver([taken.poll], [{ lost: [], leased: taken.leased }], taken.sentMs, undefined)
   }
 
-  /** An earlier leader's lease counts as used if its record exists. If the worker has not received the job, its retirement releases it. */
-  async #inheritAdvanceLease(id: number, offset: number, requests: readonly JobRequest[]): Promise<void> {
-    const { jobs } = await this.#options.authorize(await this.#reader.scanOne(offset), requests)
-    this.#advance.report = reportOn(id, offset, jobs[0])
+  /** An earlier leader's lease counts as used for the records that exist. The worker's retirement releases the jobs that it has not received. */
+  async #inheritAdvanceLease(id: number, { nextOffset, advanceLeaseEnd }: QueueStatus, requests: readonly JobRequest[]): Promise<void> {
+    const scan = await this.#reader.scanAll(nextOffset, advanceLeaseEnd ?? nextOffset + 1)
+    const { jobs } = await this.#options.authorize(scan, requests)
+    this.#advance.report = reportOn(id, nextOffset, advanceLeaseEnd, jobs)
   }
 
   /** Reports whether a scan is blocked. If it is, returns when to scan again (monotonic). */
@@ -529,11 +532,10 @@ export class PartitionQueue {
   #scan(requests: readonly JobRequest[], policy: RoundPolicy | undefined): Promise<Scan> {
     const { status } = this.#view
     if (status === undefined) return this.#initialRange(requests)
-    const wantedCount = requests.reduce((sum, request) => sum + this.#shares.leaseRequestOf(request).max, 0)
     const { filter, isShortOfJobs } = this.#policies
     return this.#reader.scan(status, {
       requests,
-      wantedCount,
+      wantedCount: this.#shares.demandOf(requests),
       hasMixedOrdering: this.#ordering.isMixed,
       policy,
       filter,

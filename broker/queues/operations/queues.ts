@@ -17,7 +17,7 @@ import {
 } from '../../../protocol/jobs/queue-policy.ts'
 import { leaseRulesOf, RECEIVED_OFFSETS_MAX } from '../../../protocol/jobs/queue-rules.ts'
 import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions/limits.ts'
-import { authorize, type Permission } from '../../access/access.ts'
+import { authorize, NODE_ACCESS, type Permission } from '../../access/access.ts'
 import { checkNotRouteGroup } from '../../groups/route-groups.ts'
 import { checkLength, checkRange, invalidRequest } from '../../limits/request-checks.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
@@ -81,6 +81,8 @@ export interface PartitionWorkRequest {
   /** True if the worker reports results. See `WorkerCall`. */
   readonly reportsResults?: boolean
   readonly retirement?: JobRequest['retirement']
+  /** Only for nodes. See `LeaseRequest`. */
+  readonly reserve?: number | undefined
 }
 
 /** A request in progress. */
@@ -104,6 +106,7 @@ export function work(
   const { quotas, purgatory, runtime } = broker
   const check = (): void => checkWorker(caller, broker, request)
   check()
+  if (request.reserve !== undefined && caller.access !== NODE_ACCESS) throw invalidRequest('reserve can only be set by a node')
   const jobRequest = toJobRequest(broker, request)
   const startedMs = runtime.clock.monotonic()
   let isCancelled = false
@@ -248,7 +251,7 @@ function toJobRequest({ config, runtime, view }: QueueOperationDeps, request: Pa
   return {
     worker,
     settlements: bounded,
-    wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart: request.reportsStart ?? false },
+    wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart: request.reportsStart ?? false, reserve: request.reserve },
     maxBytes: Math.min(request.maxBytes || DEFAULT_RESPONSE_BYTES, config.limits.fetchBytesMax),
     deadlineMs: runtime.clock.monotonic() + Math.min(request.maxWaitMs, config.limits.fetchMaxWaitMs),
     isOrdered,

@@ -47,6 +47,7 @@ export function decodeWorkRequest(message: WorkRequestMessage): PartitionWorkReq
     reportsStart: message.reportsStart,
     isLeaving: message.leaving,
     reportsResults: message.reportsResults,
+    reserve: message.reserve,
   }
 }
 
@@ -81,11 +82,13 @@ export function decodeWorkResponse(
   const settlementsOf = (listed: readonly LostJob[]): Settlement[] =>
     settlements.filter(({ offset, attempt }) => listed.some((one) => one.offset === offset && one.attempt === attempt))
   return {
-    jobs: jobs.map(({ offset, attempt, leaseMs, record, suspect, fromNode, uncountedAttempts }) => ({
+    jobs: jobs.map(({ offset, attempt, leaseMs, record, suspect, fromNode, uncountedAttempts, reserved, ahead }) => ({
       attempt,
       uncountedAttempts,
       leaseMs,
       isSuspect: suspect,
+      isReserved: reserved,
+      isAhead: ahead,
       record: { offset, ...fromRecordMessage(record), isFromNode: fromNode },
     })),
     bytes: 0,
@@ -103,12 +106,14 @@ export function encodeWorkResponse(correlationId: number, result: JobResponse | 
   return {
     correlationId,
     error: undefined,
-    jobs: jobs.map(({ attempt, leaseMs, record, isSuspect, uncountedAttempts }) => ({
+    jobs: jobs.map(({ attempt, leaseMs, record, isSuspect, uncountedAttempts, isReserved, isAhead }) => ({
       offset: record.offset,
       attempt,
       uncountedAttempts,
       leaseMs,
       suspect: isSuspect,
+      reserved: isReserved,
+      ahead: isAhead,
       fromNode: record.isFromNode === true,
       record: toRecordMessage(record),
     })),

@@ -7,7 +7,7 @@
  * With `jobs.lease.expiry=count`, every expiry counts.
  */
 import type { LeaseRules } from '../../../protocol/jobs/queue-rules.ts'
-import { type Job, NO_LEASE } from './queue-state.ts'
+import { isReserved, type Job, NO_LEASE } from './queue-state.ts'
 import { isSqsWorker } from './sqs-rules.ts'
 
 /** The `attemptsMax` that never dead-letters a job. The delivery count stops just below it. */
@@ -59,7 +59,7 @@ export function afterRelease(job: Job): Job {
 }
 
 export function afterExpiry(job: Job, nowMs: number, rules: LeaseRules, isOutage: boolean): Job {
-  if (job.isolation === 'pending') return afterRelease(job)
+  if (job.isolation === 'pending' && !isReserved(job)) return afterRelease(job)
   if (rules.countsEveryExpiry) return afterRetry(job, nowMs, 0, LAST_LEASE_EXPIRED, rules)
   const after = isOutage ? { ...job, ...NO_LEASE, excusedCount: job.excusedCount + 1 } : afterIsolatingExpiry(job, nowMs)
   return keepingHolder(job, after, rules)

@@ -4,7 +4,7 @@
  */
 import { type ErrorCode, TidemarkError } from '../../../protocol/errors.ts'
 import { gapAt } from '../../../protocol/records/offset-gaps.ts'
-import { endAdvanceLease, grantAdvanceLease, voidAdvanceLease } from './advance-lease.ts'
+import { endAdvanceLease, grantAdvanceLease } from './advance-lease.ts'
 import { DEFAULT_LEASE_RULES } from './attempts.ts'
 import { Draft } from './draft.ts'
 import { admit, expire, type IntakeLimits, refill } from './intake.ts'
@@ -62,8 +62,9 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
   draft.nowMs = context.nowMs
   draft.endOffset = request.endOffset
   draft.keepsErrors = context.isMemoryFull !== true
-  const isLogContinuous = leader === undefined || acceptLeader(draft, leader, context)
-  if (!endAdvanceLease(draft, request, isLogContinuous)) return { records: [], results: [], isDeferred: true }
+  const keptUpTo = leader === undefined ? Number.POSITIVE_INFINITY : acceptLeader(draft, leader, context)
+  const isLogContinuous = keptUpTo !== undefined
+  if (!endAdvanceLease(draft, request, keptUpTo)) return { records: [], results: [], isDeferred: true }
   draft.keepsResults ||= request.calls.some(({ reportsResults }) => reportsResults)
   if (!draft.progress.hasWorkers && request.calls.some(({ worker, wanted }) => wanted.max > 0 && !isWebhookWorker(worker)))
     draft.progress.hasWorkers = true
@@ -85,9 +86,9 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
   if (isLogContinuous) takeIn(draft, request, context)
   const mayLease = isLogContinuous && isUpToDate(state, draft, request, context)
   const { leasesMax } = late ?? context
-  const leasing = { nowMs, rules, leasesMax }
+  const leasing = { nowMs, rules, leasesMax, mayReserve: context.mayReserve && isUnrestricted(draft, request, context) }
   const leased = mayLease ? leaseJobs(state, draft, request.calls, leasing, request.policy?.startsMax) : []
-  if (mayLease && leasesMax > 0 && request.advance?.wanted !== undefined) grantAdvanceLease(state, draft, request.advance.wanted, rules)
+  if (mayLease && request.advance?.wanted !== undefined) grantAdvanceLease(state, draft, request.advance.wanted, rules, leasesMax)
   const results = request.calls.map((_, at) => ({ errors: errors[at] ?? [], leased: leased[at] ?? [] }))
   // A request without an id may arrive between two attempts of a round, so it keeps that round's result.
   if (round !== undefined) draft.progress.round = { id: round, answers: results.map(toStoredResult) }
@@ -97,6 +98,11 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
     results,
     hasSkippedJobs: draft.hasSkippedJobs,
   }
+}
+
+/** Whether a job may start at any time after its lease, and costs no other job its turn meanwhile. */
+function isUnrestricted({ progress }: Draft, { policy, concurrency }: RoundRequest, { rules }: RoundContext): boolean {
+  return rules.countsEveryExpiry && progress.keying === undefined && concurrency === undefined && policy?.startsMax === undefined
 }
 
 /** Updates the jobs from the records that the leader has scanned. */
@@ -169,24 +175,23 @@ function replayRound(state: QueueState, calls: readonly WorkerCall[], { answers 
 }
 
 /**
- * Reconciles the queue state with the log of a new partition leader. Returns false if the leader has not yet reported the offset at which
- * the stored leader epoch ends in its log.
+ * Reconciles the queue state with the log of a new partition leader. Returns the offset below which that log has the records of the stored
+ * leader epoch, or undefined if the leader has not reported that yet.
  */
-function acceptLeader(draft: Draft, { epoch, inherited }: LeaderInfo, { gaps, latestLeaderEpoch = 0 }: RoundContext): boolean {
+function acceptLeader(draft: Draft, { epoch, inherited }: LeaderInfo, { gaps, latestLeaderEpoch = 0 }: RoundContext): number | undefined {
   const { leaderEpoch } = draft
   const latestEpoch = Math.max(leaderEpoch ?? 0, latestLeaderEpoch)
   if (latestEpoch > epoch)
     throw new TidemarkError('FENCED_LEADER_EPOCH', `leader epoch ${epoch} is stale: the partition has a leader of epoch ${latestEpoch}`, {
       outcome: 'failed',
     })
-  if (leaderEpoch === undefined || leaderEpoch === epoch) return true
-  if (inherited?.epoch !== leaderEpoch) return false
+  if (leaderEpoch === undefined || leaderEpoch === epoch) return Number.POSITIVE_INFINITY
+  if (inherited?.epoch !== leaderEpoch) return undefined
   // A queue that was restored from a later moment than its topic has scanned records that are lost.
   const gap = gapAt(gaps, draft.nextOffset)
   const upTo = Math.min(inherited.upTo, gap?.startOffset ?? inherited.upTo)
-  voidAdvanceLease(draft, upTo)
   if (upTo < draft.nextOffset) restoreSuperseded(draft, upTo)
   draft.truncate(upTo, epoch)
   if (gap !== undefined) for (const [offset] of draft.jobs(gap.startOffset, gap.endOffset)) draft.set(offset, undefined)
-  return true
+  return upTo
 }

@@ -5,7 +5,7 @@ import { firstFreeAttempt } from './advance-lease.ts'
 import { afterReject, isLastAttempt, uncountedAttemptsOf, UNLIMITED_ATTEMPTS } from './attempts.ts'
 import type { Draft } from './draft.ts'
 import { expiryOf } from './option-state.ts'
-import { type Job, type QueueState, rankOf } from './queue-state.ts'
+import { isReserved, type Job, type QueueState, rankOf } from './queue-state.ts'
 import type { LeaseRequest, WorkerCall } from './round.ts'
 import { isSqsWorker, REQUEUE_AFTER_RECEIVES, rankAtBack } from './sqs-rules.ts'
 
@@ -17,6 +17,8 @@ export interface LeaseContext {
   /** Maximum number of jobs that are leased at a time. */
   readonly leasesMax: number
   readonly rules: LeaseRules
+  /** Whether requests may get the reservations that they ask for. */
+  readonly mayReserve?: boolean | undefined
 }
 
 export interface GrantedLease {
@@ -25,6 +27,7 @@ export interface GrantedLease {
   readonly untilMs: number
   readonly isSuspect: boolean
   readonly isLast: boolean
+  readonly isReserved: true | undefined
   /** Undefined if there are none. */
   readonly uncountedAttempts: number | undefined
   /** When the job is overdue unless it has reached its worker. Undefined if it has no expiry time or has started before. */
@@ -33,31 +36,38 @@ export interface GrantedLease {
 
 /**
  * Returns the leases granted to each call. The oldest jobs go to the earliest call. A job that is suspected of crashing workers is the only
- * job in its response.
+ * job in its response. Reservations get only the jobs that no call wants at once.
  */
 export function leaseJobs(
   state: QueueState,
   draft: Draft,
   calls: readonly WorkerCall[],
-  { nowMs, leasesMax, rules }: LeaseContext,
+  { nowMs, leasesMax, rules, mayReserve }: LeaseContext,
   startsMax = Number.POSITIVE_INFINITY,
 ): GrantedLease[][] {
   const wantedCount = calls.reduce((sum, { wanted }) => sum + wanted.max, 0)
-  const max = Math.min(wantedCount, startsMax, leasesMax - state.counts.leased)
+  const reservedMax = mayReserve === true ? calls.reduce((sum, { wanted }) => sum + (wanted.reserve ?? 0), 0) : 0
+  const max = Math.min(wantedCount + reservedMax, startsMax, leasesMax - state.counts.leased)
   const offsets = max > 0 ? draft.available(max) : []
   // Other workers expect the jobs of a response in the order of their offsets.
   if (draft.lastRank > 0 && calls.every(({ worker, wanted }) => wanted.max === 0 || isExchangeWorker(worker)))
     offsets.sort((a, b) => rankOf(a, draft.job(a)) - rankOf(b, draft.job(b)))
   let at = 0
+  let spareCount = Math.max(0, offsets.length - wantedCount)
   return calls.map(({ worker, wanted }) => {
     const { leaseMs } = wanted
     const isSqs = rules.sqsReceivesMax !== undefined && isSqsWorker(worker)
     // The redrive policy may have changed during a long poll.
     const allowedAttempts = isSqs ? rules.sqsReceivesMax : wanted.attemptsMax
     const leased: GrantedLease[] = []
-    for (; at < offsets.length && leased.length < wanted.max; at++) {
+    const reserve = Math.min(wanted.reserve ?? 0, spareCount)
+    spareCount -= reserve
+    for (; at < offsets.length && leased.length < wanted.max + reserve; at++) {
       const offset = offsets[at] as number
       const job = draft.job(offset) as Job
+      const isExtra = leased.length >= wanted.max
+      // Only the coordinator and the partition leader know when such a job is overdue.
+      if (isExtra && job.options !== undefined) break
       // A job that was retried after its failure gets all attempts again.
       const attemptsMax = Math.min(UNLIMITED_ATTEMPTS, allowedAttempts + (job.options?.firstAttempt ?? 1) - 1)
       // The next decision finishes an overdue job.
@@ -78,7 +88,7 @@ export function leaseJobs(
         worker,
         leaseMs,
         reason: '',
-        isolation: rules.countsEveryExpiry ? 'shared' : isolationOf(job, wanted),
+        isolation: isExtra ? 'pending' : rules.countsEveryExpiry ? 'shared' : isolationOf(job, wanted),
         attempts: Math.min(job.attempts + 1 + skippedCount, UNLIMITED_ATTEMPTS - 1),
         key: job.key,
         attemptsMax,
@@ -115,6 +125,7 @@ export function grantedLeaseOf(offset: number, job: Job): GrantedLease {
     untilMs: job.timeMs,
     isSuspect: job.isSuspect,
     isLast: isLastAttempt(job),
+    isReserved: isReserved(job) || undefined,
     uncountedAttempts,
     expiresMs,
   }

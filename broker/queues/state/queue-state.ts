@@ -21,6 +21,7 @@ import type {
 } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import type { JobError } from '../../../protocol/jobs/job-states.ts'
 import type { ProducerEpoch } from '../../transactions/markers.ts'
+import { isExchangeWorker } from '../exchange-workers.ts'
 import { errorBytesOf } from './job-errors.ts'
 import { stackBytesOf } from './job-stacks.ts'
 import { expiryOf, isBlocked, isOptionRecord, type OptionRecord, OptionState, type StoredOptions } from './option-state.ts'
@@ -80,8 +81,8 @@ export interface Job {
   readonly isSuspect: boolean
   /**
    * How an expiry of the current lease is treated. `shared`: the worker may be running other jobs, so this job is not blamed. `pending`:
-   * the worker has not started this suspected job yet, so the job is just released. `alone`: the worker runs only this job, so the expiry
-   * counts as a failed attempt. For a ready job with a `worker`, it is how the end of that lease was treated.
+   * the worker has not started this suspected job yet, so the job is just released, unless it `isReserved`. `alone`: the worker runs only
+   * this job, so the expiry counts as a failed attempt. For a ready job with a `worker`, it is how the end of that lease was treated.
    */
   readonly isolation: 'shared' | 'pending' | 'alone'
   /** The transaction in which the worker has acknowledged this leased job. The lease cannot end before it does: see `pending-acks.ts`. */
@@ -170,6 +171,14 @@ export const FINISHED_JOB: Job = { ...NEW_JOB, state: 'finished' }
 
 export function isUnfinished(job: Job | undefined): job is Job & { readonly state: Exclude<Job['state'], 'finished'> } {
   return job !== undefined && job.state !== 'finished'
+}
+
+/**
+ * Whether a node has leased the job ahead of its AMQP or STOMP clients, and has not reported yet whether it has delivered it. Any settlement
+ * is such a report.
+ */
+export function isReserved(job: Job | undefined): boolean {
+  return job?.isolation === 'pending' && isExchangeWorker(job.worker)
 }
 
 /**
@@ -308,6 +317,7 @@ export class QueueState {
   #readyCount = 0
   #delayedCount = 0
   #leasedCount = 0
+  #reservedCount = 0
   #jobBytes = 0
   #stackBytes = 0
   #errorBytes = 0
@@ -328,6 +338,11 @@ export class QueueState {
 
   get counts(): QueueCounts {
     return { ready: this.#readyCount, delayed: this.#delayedCount, leased: this.#leasedCount, dead: this.#dead.size }
+  }
+
+  /** How many of the leased jobs are reserved. */
+  get reservedCount(): number {
+    return this.#reservedCount
   }
 
   /** The number of unfinished jobs that are tracked individually, which excludes the jobs in key backlogs. */
@@ -547,6 +562,7 @@ export class QueueState {
   #changed(offset: number, previous: Job | undefined, after: Job | undefined): void {
     if (previous !== undefined) this.#count(previous, -1)
     if (after !== undefined) this.#count(after, 1)
+    this.#reservedCount += Number(isReserved(after)) - Number(isReserved(previous))
     if (after?.state === 'dead') this.#dead.add(offset)
     else this.#dead.delete(offset)
     if (previous?.options !== undefined || after?.options !== undefined) this.options.changed(offset, previous, after)

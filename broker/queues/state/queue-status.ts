@@ -32,6 +32,7 @@ export function queueStatus(
   const isPending = counts.dead > 0 || state.pendingAcks !== undefined || state.options.blocked.size > 0 || isShortOfMemory
   const pollMs = counts.dead > deadLetterFailures.refusedCount || isBehind ? DEAD_POLL_MS : isPending ? PENDING_POLL_MS : undefined
   const next = counts.leased < leasesMax ? state.available(1)[0] : undefined
+  const advanceLease = openAdvanceLease(progress)
   return {
     nextOffset: progress?.nextOffset ?? 0,
     leaderEpoch: progress?.leaderEpoch,
@@ -43,6 +44,7 @@ export function queueStatus(
     hasBacklogs: (progress?.backlogs.length ?? 0) > 0,
     rescanOffset: rescanOffset(state, unfinished),
     isRechecking: progress?.recheck && true,
-    advanceLeaseId: openAdvanceLease(progress)?.id,
+    advanceLeaseId: advanceLease?.id,
+    advanceLeaseEnd: advanceLease?.endOffset,
   }
 }

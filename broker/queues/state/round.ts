@@ -47,6 +47,8 @@ export interface LeaseRequest {
    * is delivered.
    */
   readonly reportsStart?: boolean
+  /** How many further jobs may be leased as a reservation: see `isReserved`. */
+  readonly reserve?: number | undefined
 }
 
 /** The request of one worker. */
@@ -159,6 +161,8 @@ export interface QueueStatus {
   readonly permitWaitMs?: number | undefined
   /** The id of the advance lease on `nextOffset`, if there is one. */
   readonly advanceLeaseId?: number | undefined
+  /** The end of that lease, if it has a range of offsets. */
+  readonly advanceLeaseEnd?: number | undefined
 }
 
 export interface RoundResponse extends QueueStatus {

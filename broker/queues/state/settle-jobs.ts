@@ -6,7 +6,7 @@ import type { Draft } from './draft.ts'
 import { afterExchangeRetry } from './exchange-rules.ts'
 import { withStack } from './job-stacks.ts'
 import { finishOverdue } from './option-decisions.ts'
-import { type Job, type QueueState, transactionKey } from './queue-state.ts'
+import { isReserved, type Job, type QueueState, transactionKey } from './queue-state.ts'
 import type { Settlement, WorkerCall } from './round.ts'
 import { isSqsWorker } from './sqs-rules.ts'
 import { isDeadLetterHolder, isExchangeWorker } from '../exchange-workers.ts'
@@ -33,13 +33,14 @@ export function settle(
   rules: LeaseRules,
 ): TidemarkError | undefined {
   const { offset, attempt, outcome } = settlement
-  const job = draft.job(offset)
+  let job = draft.job(offset)
   if (job !== undefined && clearsSuspicion(job, attempt)) draft.set(offset, { ...job, isSuspect: false })
   if (job?.state !== 'leased' || job.worker !== worker || (attempt !== 0 && job.attempts !== attempt)) return leaseLostError(offset)
   if (draft.isLost(offset)) {
     draft.set(offset, undefined)
     return new TidemarkError('INVALID_RECORD_STATE', `the partition has lost record ${offset}`, { outcome: 'failed' })
   }
+  if (outcome.kind !== 'done' && isReserved(job)) job = { ...job, isolation: 'shared' }
   const keepsLease = outcome.kind === 'extend' || outcome.kind === 'progress'
   if (job.isCancelled === true) {
     // The lease can still be extended, so that the job blocks its key for as long as its handler runs.

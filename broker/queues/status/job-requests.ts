@@ -11,8 +11,8 @@ import { batchAt } from '../batch-at.ts'
 import type { QueueCoordinator } from '../coordinator/coordinator.ts'
 import { hashOf } from '../leader/job-reader.ts'
 import type { LiveQueue } from '../coordinator/live-queue.ts'
-import { openAdvanceLease } from '../state/advance-lease.ts'
-import type { QueueId } from '../state/queue-state.ts'
+import { coversOffset, openAdvanceLease } from '../state/advance-lease.ts'
+import { isReserved, type QueueId } from '../state/queue-state.ts'
 import { type CauseStatus, type FailureCause } from '../retries/failure-causes.ts'
 import {
   cancelJob,
@@ -59,7 +59,8 @@ interface Snapshot {
   readonly queue: LiveQueue
   readonly location: ResultsLocation | undefined
   readonly jobs: readonly JobLookup[]
-  readonly advanceOffset: number | undefined
+  /** True if one of the jobs has an advance lease or is reserved. */
+  readonly isReportDue: boolean
   /** By the offsets of the jobs that dependencies have failed. */
   readonly causes: ReadonlyMap<number, FailureCause>
 }
@@ -93,7 +94,7 @@ export class JobRequests {
       wait.check()
       const snapshot = await this.#lookUp(query, keys)
       const { queue, jobs } = snapshot
-      const reported = hasAwaitedReport ? undefined : this.#advanceReport(query, snapshot, keys, wait)
+      const reported = hasAwaitedReport ? undefined : this.#awaitReport(query, snapshot, keys, wait)
       if (reported !== undefined) {
         hasAwaitedReport = true
         await reported
@@ -122,20 +123,20 @@ export class JobRequests {
   }
 
   /**
-   * If one of the jobs may be running under an advance lease, waits until its state is known. A long poll waits briefly for its outcome
+   * If it is unknown whether one of the jobs is running, waits for the report on it. A long poll waits briefly for its outcome
    * instead, which also saves asking the leader whether the record exists.
    */
-  #advanceReport(
+  #awaitReport(
     query: JobQuery,
-    { queue, jobs, advanceOffset }: Snapshot,
+    { queue, jobs, isReportDue }: Snapshot,
     keys: Map<number, number>,
     wait: WaitOptions,
   ): Promise<void> | undefined {
-    if (advanceOffset === undefined || !query.offsets.includes(advanceOffset)) return undefined
+    if (!isReportDue) return undefined
     const untilMs = this.#broker.runtime.clock.monotonic() + POLL_MS
     if (untilMs < wait.untilMs) return jobs.some(hasEnded) ? undefined : this.#waitForChange(query, queue, keys, { ...wait, untilMs })
     // A round can be waiting for a lookup without causes, which only needs to know whether the jobs have finished.
-    return query.omitsCauses === true ? undefined : Promise.resolve(this.#coordinator.advanceLeases.recall(queue))
+    return query.omitsCauses === true ? undefined : Promise.resolve(this.#coordinator.reports.recall(queue))
   }
 
   /** The states of the jobs at these offsets themselves, without following duplicates or causes. */
@@ -184,7 +185,9 @@ export class JobRequests {
       const snapshot = await this.#coordinator.inspect(query.queueId, (queue) => ({
         queue,
         location: queue.state.results.location,
-        advanceOffset: openAdvanceLease(queue.state.progress)?.offset,
+        isReportDue: query.offsets.some(
+          (at) => coversOffset(openAdvanceLease(queue.state.progress), at) || isReserved(queue.state.job(at)),
+        ),
         causes: queue.state.options.causes.of(query.omitsCauses === true ? [] : query.offsets),
         jobs: query.offsets.map((offset) => {
           const job = isLost(query, offset) ? lostStatus(offset) : lookUpJob(queue.state, offset, keys)

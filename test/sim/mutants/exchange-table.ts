@@ -1,7 +1,8 @@
-/** Deliberate bugs (mutants) in the exchange engine. The simulated AMQP workload must detect each. */
+/** Deliberate bugs (mutants) in the exchange engine. The simulation must detect each. */
 import type { Mutant } from './mutant.ts'
 
 const SIMULATION = ['test/sim/pipelines/amqp/amqp.test.ts']
+const RESERVATIONS = ['test/sim/scenarios/reservations.test.ts']
 
 export const EXCHANGE_MUTANTS: readonly Mutant[] = [
   {
@@ -35,5 +36,125 @@ export const EXCHANGE_MUTANTS: readonly Mutant[] = [
     find: 'queue !== undefined && isDurable(queue) && message.delayMs === 0',
     replace: 'false',
     tests: SIMULATION,
+  },
+  {
+    id: 'EX05',
+    what: 'the acknowledgement of a reserved message is confirmed before it is stored',
+    file: 'broker/exchanges/session/deliveries.ts',
+    find: 'await Promise.all(this.#settling.keys())',
+    replace: 'await Promise.resolve()',
+    tests: RESERVATIONS,
+  },
+  {
+    id: 'EX06',
+    what: 'an acknowledgement that could not be stored is confirmed',
+    file: 'broker/exchanges/session/channel.ts',
+    find: 'if (this.#deliveries.hasLostSettlement)',
+    replace: 'if (false)',
+    tests: RESERVATIONS,
+  },
+  {
+    id: 'EX07',
+    what: 'a cancelled consumer keeps its reserved messages',
+    file: 'broker/exchanges/session/consumers.ts',
+    find: 'await queue.endReservations()',
+    replace: '',
+    tests: RESERVATIONS,
+  },
+  {
+    id: 'EX08',
+    what: 'the reserved messages that no client has seen are acknowledged',
+    file: 'broker/exchanges/queue/reservation.ts',
+    find: "leases.settle(lease, 'release')",
+    replace: "leases.settle(lease, 'ack')",
+    tests: RESERVATIONS,
+  },
+  {
+    id: 'EX09',
+    what: 'a reserved message that a client holds is released',
+    file: 'broker/exchanges/queue/reservation.ts',
+    find: "leases.settle(lease, 'extend')",
+    replace: "leases.settle(lease, 'release')",
+    tests: RESERVATIONS,
+  },
+  {
+    id: 'EX10',
+    what: 'a reserved message is redelivered without the flag after its lease has expired',
+    file: 'broker/queues/state/attempts.ts',
+    find: ' && !isReserved(job)',
+    replace: '',
+    tests: RESERVATIONS,
+  },
+  {
+    id: 'EX11',
+    what: 'a reserved message overtakes a requeued one',
+    file: 'broker/exchanges/queue/leases.ts',
+    find: 'this.#parts.onReturn()',
+    replace: 'void 0',
+    tests: RESERVATIONS,
+  },
+  {
+    id: 'EX12',
+    what: 'a reserved message is delivered during a pause',
+    file: 'broker/exchanges/queue/reservation.ts',
+    find: '< RESERVATION_MS && isAllowed()',
+    replace: '< RESERVATION_MS',
+    tests: RESERVATIONS,
+  },
+  {
+    id: 'EX13',
+    what: 'a reserved message counts as running',
+    file: 'broker/queues/coordinator/reports.ts',
+    find: 'if (queue.state.reservedCount === 0) return false',
+    replace: 'if (true) return false',
+    tests: RESERVATIONS,
+  },
+  {
+    id: 'EX14',
+    what: 'a purge spares the messages of a reservation that is reported late',
+    file: 'broker/queues/coordinator/coordinator.ts',
+    find: ' && reservedCount === 0',
+    replace: '',
+    tests: RESERVATIONS,
+  },
+  {
+    id: 'EX15',
+    what: 'a reservation has no bound',
+    file: 'broker/queues/leader/job-shares.ts',
+    find: 'Math.min(wanted.reserve, fitting - wanted.max, Math.floor(spareCount / 2))',
+    replace: 'spareCount',
+    tests: RESERVATIONS,
+  },
+  {
+    id: 'EX16',
+    what: 'a new leader reports only the first message of an advance lease',
+    file: 'broker/queues/leader/partition-queue.ts',
+    find: 'advanceLeaseEnd ?? nextOffset + 1',
+    replace: 'nextOffset + 1',
+    tests: RESERVATIONS,
+  },
+  {
+    id: 'EX17',
+    what: 'a node keeps the messages that a new leader has attributed to it',
+    file: 'broker/exchanges/queue/leases.ts',
+    find: 'return leaderEpoch !== undefined && leaderEpoch !== this.#parts.leaderEpoch()',
+    replace: 'return false',
+    tests: RESERVATIONS,
+  },
+  {
+    id: 'EX18',
+    what: 'an advance lease delivers a record that is not committed',
+    file: 'broker/partitions/partition.ts',
+    find: 'if (transactions === undefined) return this.#highWatermark',
+    replace: 'if (transactions === undefined) return this.#log.logEndOffset',
+    tests: RESERVATIONS,
+  },
+  {
+    id: 'EX19',
+    what: 'the acknowledgements that wait for others are dropped, so that a stop repeats their messages',
+    file: 'broker/exchanges/queue/leases.ts',
+    find: "const batch = this.#add(lease, 'ack', undefined)",
+    replace: "const batch = this.#add(lease, 'extend', undefined)",
+    tests: RESERVATIONS,
   },
 ]

@@ -114,7 +114,13 @@ export interface AdvanceLeaseReport {
   /** True if the caller has held the lease, and will not deliver its job. */
   isUnused: boolean;
   /** Present if the job may have been delivered: its token, or empty if it has none. */
-  token?: string | undefined;
+  token?:
+    | string
+    | undefined;
+  /** Replaces `token` if the lease has an `end_offset`: the jobs that may have been delivered. */
+  offsets: number[];
+  /** True if the caller has held the lease, and has delivered no other jobs. */
+  isExact?: boolean | undefined;
 }
 
 /** The job options in the headers of a record. */
@@ -231,7 +237,11 @@ export interface WorkerCall {
   retryNow: boolean;
   reportsStart: boolean;
   reportsResults: boolean;
-  retirement?: Retirement | undefined;
+  retirement?:
+    | Retirement
+    | undefined;
+  /** See WorkRequest. */
+  reserve?: number | undefined;
 }
 
 /** The coordinator's result for a batch of worker requests, sent once the state change is committed. */
@@ -287,7 +297,11 @@ export interface DecideJobsResponse {
     | number
     | undefined;
   /** True if the round was not applied, because the caller must first report on the advance lease. */
-  isDeferred?: boolean | undefined;
+  isDeferred?:
+    | boolean
+    | undefined;
+  /** The `end_offset` of the advance lease. */
+  advanceLeaseEnd?: number | undefined;
 }
 
 /** The result for one worker. */
@@ -318,6 +332,8 @@ export interface DecidedLease {
     | undefined;
   /** See LeasedJob. */
   uncountedAttempts?: number | undefined;
+  isReserved?: boolean | undefined;
+  isAhead?: boolean | undefined;
 }
 
 /** Which queues to list. */
@@ -1106,7 +1122,7 @@ export const AdvanceLeaseCall: MessageFns<AdvanceLeaseCall> = {
 };
 
 function createBaseAdvanceLeaseReport(): AdvanceLeaseReport {
-  return { id: 0, isUnused: false, token: undefined };
+  return { id: 0, isUnused: false, token: undefined, offsets: [], isExact: undefined };
 }
 
 export const AdvanceLeaseReport: MessageFns<AdvanceLeaseReport> = {
@@ -1119,6 +1135,16 @@ export const AdvanceLeaseReport: MessageFns<AdvanceLeaseReport> = {
     }
     if (message.token !== undefined) {
       writer.uint32(26).string(message.token);
+    }
+    if (message.offsets.length !== 0) {
+      writer.uint32(34).fork();
+      for (const v of message.offsets) {
+        writer.uint64(v);
+      }
+      writer.join();
+    }
+    if (message.isExact !== undefined) {
+      writer.uint32(40).bool(message.isExact);
     }
     return writer;
   },
@@ -1158,6 +1184,32 @@ export const AdvanceLeaseReport: MessageFns<AdvanceLeaseReport> = {
             }
 
             message.token = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag === 32) {
+              message.offsets.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 34) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.offsets.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.isExact = reader.bool();
             continue;
           }
         }
@@ -2100,6 +2152,7 @@ function createBaseWorkerCall(): WorkerCall {
     reportsStart: false,
     reportsResults: false,
     retirement: undefined,
+    reserve: undefined,
   };
 }
 
@@ -2131,6 +2184,9 @@ export const WorkerCall: MessageFns<WorkerCall> = {
     }
     if (message.retirement !== undefined) {
       Retirement.encode(message.retirement, writer.uint32(74).fork()).join();
+    }
+    if (message.reserve !== undefined) {
+      writer.uint32(80).uint32(message.reserve);
     }
     return writer;
   },
@@ -2220,6 +2276,14 @@ export const WorkerCall: MessageFns<WorkerCall> = {
             message.retirement = Retirement.decode(reader, reader.uint32());
             continue;
           }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.reserve = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2250,6 +2314,7 @@ function createBaseDecideJobsResponse(): DecideJobsResponse {
     needsScan: undefined,
     advanceLeaseId: undefined,
     isDeferred: undefined,
+    advanceLeaseEnd: undefined,
   };
 }
 
@@ -2299,6 +2364,9 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
     }
     if (message.isDeferred !== undefined) {
       writer.uint32(120).bool(message.isDeferred);
+    }
+    if (message.advanceLeaseEnd !== undefined) {
+      writer.uint32(128).uint64(message.advanceLeaseEnd);
     }
     return writer;
   },
@@ -2434,6 +2502,14 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
             }
 
             message.isDeferred = reader.bool();
+            continue;
+          }
+          case 16: {
+            if (tag !== 128) {
+              break;
+            }
+
+            message.advanceLeaseEnd = longToNumber(reader.uint64());
             continue;
           }
         }
@@ -2579,6 +2655,8 @@ function createBaseDecidedLease(): DecidedLease {
     isLast: undefined,
     startWithinMs: undefined,
     uncountedAttempts: undefined,
+    isReserved: undefined,
+    isAhead: undefined,
   };
 }
 
@@ -2604,6 +2682,12 @@ export const DecidedLease: MessageFns<DecidedLease> = {
     }
     if (message.uncountedAttempts !== undefined) {
       writer.uint32(56).uint32(message.uncountedAttempts);
+    }
+    if (message.isReserved !== undefined) {
+      writer.uint32(64).bool(message.isReserved);
+    }
+    if (message.isAhead !== undefined) {
+      writer.uint32(72).bool(message.isAhead);
     }
     return writer;
   },
@@ -2675,6 +2759,22 @@ export const DecidedLease: MessageFns<DecidedLease> = {
             }
 
             message.uncountedAttempts = reader.uint32();
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.isReserved = reader.bool();
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.isAhead = reader.bool();
             continue;
           }
         }

@@ -172,7 +172,7 @@ export interface QueueProgressValue {
   advanceLease?: QueueAdvanceLease | undefined;
 }
 
-/** A lease on the next record of an empty queue, granted to a waiting worker before that record exists. */
+/** A lease on the next offsets of a queue that has no waiting job, granted to a waiting worker before their records exist. */
 export interface QueueAdvanceLease {
   /** The id of the round that granted it. */
   id: number;
@@ -182,6 +182,8 @@ export interface QueueAdvanceLease {
   attemptsMax: number;
   /** True if a later leader's log had no record at the offset. The worker may be running a record that was lost. */
   isVoid: boolean;
+  /** The end of the leased offsets (exclusive). Absent: the lease has one offset. */
+  endOffset?: number | undefined;
 }
 
 /** A batch that may be in a partition of the dead-letter topic. */
@@ -418,8 +420,8 @@ export interface QueueBlockExtras {
    */
   excusedCounts: number[];
   /**
-   * Bit flags for each job. 1: the job is suspected of crashing workers and is delivered alone. 2: its worker has not started it yet. 4: a
-   * lease expiry counts as a failed attempt. 8: the job is cancelled, and is kept until its lease ends.
+   * Bit flags for each job. 1: the job is suspected of crashing workers and is delivered alone. 2: its worker has not reported its start.
+   * 4: a lease expiry counts as a failed attempt. 8: the job is cancelled, and is kept until its lease ends.
    */
   flags: number[];
   /** Offsets, relative to the start of the block, of records that were marked finished before the queue had taken them in as jobs. */
@@ -1001,7 +1003,7 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
 };
 
 function createBaseQueueAdvanceLease(): QueueAdvanceLease {
-  return { id: 0, offset: 0, worker: "", leaseMs: 0, attemptsMax: 0, isVoid: false };
+  return { id: 0, offset: 0, worker: "", leaseMs: 0, attemptsMax: 0, isVoid: false, endOffset: undefined };
 }
 
 export const QueueAdvanceLease: MessageFns<QueueAdvanceLease> = {
@@ -1023,6 +1025,9 @@ export const QueueAdvanceLease: MessageFns<QueueAdvanceLease> = {
     }
     if (message.isVoid !== false) {
       writer.uint32(48).bool(message.isVoid);
+    }
+    if (message.endOffset !== undefined) {
+      writer.uint32(56).uint64(message.endOffset);
     }
     return writer;
   },
@@ -1086,6 +1091,14 @@ export const QueueAdvanceLease: MessageFns<QueueAdvanceLease> = {
             }
 
             message.isVoid = reader.bool();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.endOffset = longToNumber(reader.uint64());
             continue;
           }
         }

@@ -117,7 +117,11 @@ export interface WorkRequest {
    * Releases the jobs of `worker` that it has not received, without counting an attempt. Send this after a request for jobs has failed, and
    * lease further jobs under a new id. Requires `max_jobs` to be 0.
    */
-  retirement?: Retirement | undefined;
+  retirement?:
+    | Retirement
+    | undefined;
+  /** Only for nodes: how many jobs beyond `max_jobs` may be leased as a reservation. */
+  reserve?: number | undefined;
 }
 
 /** Declares that a worker id accepts no more jobs. It can still settle those that it has received. */
@@ -246,7 +250,15 @@ export interface LeasedJob {
    * How many earlier deliveries do not count towards `attempts_max`, such as those before a manual retry. Subtract them from `attempt` to
    * compute a backoff. Earlier versions do not set this field.
    */
-  uncountedAttempts?: number | undefined;
+  uncountedAttempts?:
+    | number
+    | undefined;
+  /** Only for nodes: the job is part of a reservation. */
+  reserved?:
+    | boolean
+    | undefined;
+  /** Only for nodes: the next jobs are leased in advance too, until the next settlement. Settlements should therefore be batched. */
+  ahead?: boolean | undefined;
 }
 
 /** A record as its producer wrote it. */
@@ -504,6 +516,7 @@ function createBaseWorkRequest(): WorkRequest {
     policy: undefined,
     reportsResults: false,
     retirement: undefined,
+    reserve: undefined,
   };
 }
 
@@ -565,6 +578,9 @@ export const WorkRequest: MessageFns<WorkRequest> = {
     }
     if (message.retirement !== undefined) {
       Retirement.encode(message.retirement, writer.uint32(154).fork()).join();
+    }
+    if (message.reserve !== undefined) {
+      writer.uint32(160).uint32(message.reserve);
     }
     return writer;
   },
@@ -732,6 +748,14 @@ export const WorkRequest: MessageFns<WorkRequest> = {
             }
 
             message.retirement = Retirement.decode(reader, reader.uint32());
+            continue;
+          }
+          case 20: {
+            if (tag !== 160) {
+              break;
+            }
+
+            message.reserve = reader.uint32();
             continue;
           }
         }
@@ -1414,6 +1438,8 @@ function createBaseLeasedJob(): LeasedJob {
     suspect: false,
     fromNode: false,
     uncountedAttempts: undefined,
+    reserved: undefined,
+    ahead: undefined,
   };
 }
 
@@ -1439,6 +1465,12 @@ export const LeasedJob: MessageFns<LeasedJob> = {
     }
     if (message.uncountedAttempts !== undefined) {
       writer.uint32(56).uint32(message.uncountedAttempts);
+    }
+    if (message.reserved !== undefined) {
+      writer.uint32(64).bool(message.reserved);
+    }
+    if (message.ahead !== undefined) {
+      writer.uint32(72).bool(message.ahead);
     }
     return writer;
   },
@@ -1510,6 +1542,22 @@ export const LeasedJob: MessageFns<LeasedJob> = {
             }
 
             message.uncountedAttempts = reader.uint32();
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.reserved = reader.bool();
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.ahead = reader.bool();
             continue;
           }
         }

@@ -5,7 +5,7 @@ import { runAmqp } from './run.ts'
 it.each([1, 2, 3])('exchanges and queues satisfy their invariants in seed %i', async (seed) => {
   const { failure, counts } = await runAmqp(seed)
   expect(failure).toBeUndefined()
-  for (const name of ['messages confirmed', 'redeliveries', 'rejections', 'transactions committed', 'temporary queues'])
+  for (const name of ['messages confirmed', 'redeliveries', 'rejections', 'receipts', 'transactions committed', 'temporary queues'])
     expect(counts[name], name).toBeGreaterThan(0)
 })
 

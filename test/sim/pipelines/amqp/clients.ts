@@ -1,6 +1,6 @@
 /** The AMQP clients of a run. Each repeats a script, on a new session with a random node. */
 import { ExchangeError } from '../../../../broker/exchanges/operations/exchange-error.ts'
-import type { Delivery, Outcome } from '../../../../broker/exchanges/session-types.ts'
+import type { Channel, Delivery, Outcome } from '../../../../broker/exchanges/session-types.ts'
 import { isRunning } from '../../../../controller/metadata/topology-lookup.ts'
 import { between, type Chance, pick, streamOf } from '../../../support/random.ts'
 import type { SimCluster } from '../../cluster.ts'
@@ -41,6 +41,7 @@ export class AmqpClients {
     const isDone = (): boolean => this.phase !== 'publishing'
     await Promise.all([
       ...[1, 2, 3].map(() => this.#repeat('publisher', isDone, (session) => this.#publish(session))),
+      this.#repeat('feeder', isDone, (session) => this.#feed(session)),
       this.#repeat('subscriber', isDone, (session) => this.#subscribe(session)),
     ])
   }
@@ -51,6 +52,7 @@ export class AmqpClients {
     await Promise.all([
       ...['shared', 'shared', 'single', 'single', 'loop'].map((queue) => this.#repeat(queue, isDone, (one) => this.#consume(one, queue))),
       ...[1, 2].map(() => this.#repeat('transactor', isDone, (session) => this.#transact(session))),
+      ...[1, 2].map(() => this.#repeat('worker', isDone, (session) => this.#work(session))),
       this.#repeat('getter', isDone, (session) => this.#get(session)),
     ])
   }
@@ -108,6 +110,40 @@ export class AmqpClients {
       const delivery = await session.call((channel) => channel.get('shared', false), between(this.#chance, 0, 2000))
       if (delivery !== undefined) this.#handle(session, 'shared', delivery)
     }
+  }
+
+  /** Publishes bursts, which are reserved, and single messages in quick succession, which are delivered under advance leases. */
+  async #feed(session: SimSession): Promise<void> {
+    for (let count = 0; this.phase === 'publishing' && count < 400; await session.sleep(between(this.#chance, 0, 600))) {
+      const [batches, size] = this.#chance() < 0.5 ? [1, 120] : [30, between(this.#chance, 1, 2)]
+      for (let batch = 0; batch < batches; batch++) {
+        const ids = Array.from({ length: size }, () => `${session.name}:${count++}`)
+        await Promise.all(ids.map((id) => session.publish('bulk', id).then((result) => this.#model.published('bulk', id, result))))
+      }
+    }
+  }
+
+  /** Takes the messages of `bulk` quickly, and has some acknowledgements confirmed. */
+  async #work(session: SimSession): Promise<void> {
+    const chance = this.#chance
+    const handle = async (delivery: Delivery): Promise<void> => {
+      this.#delivered(session, 'bulk', delivery)
+      const [outcome, wantsReceipt] = [chance() < 0.005 ? 'requeue' : 'ack', chance() < 0.03] as const
+      const settle = async (channel: Channel): Promise<void> => {
+        this.#model.settled('bulk', session, delivery, outcome)
+        channel.settle(delivery.tag, false, outcome)
+        if (wantsReceipt && outcome === 'ack') await channel.flush().then(() => session.isOpen && this.#model.receipted('bulk', delivery))
+      }
+      await session.call(settle, chance() < 0.01 ? between(chance, 20, 300) : pick(chance, [0, 0, 1]))
+    }
+    const prefetch = pick(chance, [1, 1, 10, undefined])
+    if (prefetch !== undefined) await session.consume('bulk', prefetch, (delivery) => void handle(delivery).catch(() => {}))
+    for (; this.#staysConnected(); await session.sleep(POLL_MS))
+      for (let isEmpty = prefetch !== undefined; !isEmpty;) {
+        const delivery = await session.call((channel) => channel.get('bulk', false))
+        isEmpty = delivery === undefined
+        if (delivery !== undefined) await handle(delivery)
+      }
   }
 
   /** Holds some messages for longer than a failover. */

@@ -4,7 +4,13 @@ import type { Verdict } from '../verdict.ts'
 import { idOf, type PublishResult, type SimSession } from './session.ts'
 
 /** The durable queues that each routing key reaches. */
-export const BINDINGS = { events: ['shared', 'single'], retries: ['loop'], transfers: ['inbox'], outputs: ['left', 'right'] } as const
+export const BINDINGS = {
+  bulk: ['bulk'],
+  events: ['shared', 'single'],
+  retries: ['loop'],
+  transfers: ['inbox'],
+  outputs: ['left', 'right'],
+} as const
 
 export type RoutingKey = keyof typeof BINDINGS
 
@@ -21,6 +27,8 @@ export class AmqpModel {
   /** By `QUEUE ID`. A message that was delivered and settled has no holder. */
   readonly #holders = new Map<string, SimSession | undefined>()
   readonly #acknowledged = new Set<string>()
+  /** The acknowledgements that a node has confirmed. */
+  readonly #receipts = new Set<string>()
   /** The first deliveries of the queue `single`, by consumer. */
   readonly #firstDeliveries = new Map<SimSession, string[]>()
 
@@ -40,6 +48,7 @@ export class AmqpModel {
     this.#verdict.count(delivery.isRedelivered ? 'redeliveries' : 'first deliveries')
     // Each dead letter is a new message, and a failure can duplicate it. A fenced node can deliver a message that it has already lost.
     if (queue === 'loop' || session.wasFenced) return
+    if (this.#receipts.has(key)) this.#verdict.fail('redelivered-after-receipt', `${session.name} received ${key}`)
     if (holder?.isOpen === true && !holder.wasFenced)
       this.#verdict.fail('held-twice', `${session.name} received ${key}, which ${holder.name} holds`)
     if (this.#holders.has(key) && !delivery.isRedelivered)
@@ -56,13 +65,18 @@ export class AmqpModel {
     if (outcome === 'reject') this.#verdict.count('rejections')
   }
 
+  receipted(queue: string, delivery: Delivery): void {
+    this.#verdict.count('receipts')
+    this.#receipts.add(`${queue} ${idOf(delivery)}`)
+  }
+
   /** `logs` has the committed records of each queue's topic. All queues with consumers have drained. */
   judge(logs: ReadonlyMap<string, readonly string[]>): void {
     const isConfirmed = (id: string): boolean => this.#confirmed.has(id)
     for (const [id, key] of this.#confirmed)
       for (const queue of BINDINGS[key])
         if (!this.#acknowledged.has(`${queue} ${id}`)) this.#verdict.fail('lost', `no consumer of ${queue} has acknowledged ${id}`)
-    for (const queue of ['shared', 'single', 'inbox']) this.checkSequence(`the topic ${queue}`, logs.get(queue) ?? [], isConfirmed)
+    for (const queue of ['bulk', 'shared', 'single', 'inbox']) this.checkSequence(`the topic ${queue}`, logs.get(queue) ?? [], isConfirmed)
     for (const [{ name }, ids] of this.#firstDeliveries) this.checkSequence(`the deliveries to ${name}`, ids, isConfirmed)
     this.#checkTransfers(logs)
   }

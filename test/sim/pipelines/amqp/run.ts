@@ -14,6 +14,7 @@ import { SimSession } from './session.ts'
 
 /** A message that is rejected in `loop` expires in `wait`, and then returns. */
 const QUEUES = {
+  bulk: {},
   shared: {},
   single: { 'x-single-active-consumer': true },
   loop: { 'x-dead-letter-exchange': '', 'x-dead-letter-routing-key': 'wait' },
@@ -22,7 +23,7 @@ const QUEUES = {
   left: {},
   right: {},
 }
-const CONSUMED = ['shared', 'single', 'loop', 'wait', 'inbox']
+const CONSUMED = ['bulk', 'shared', 'single', 'loop', 'wait', 'inbox']
 
 /** A clock that jumps by an hour would postpone an expiry beyond the end of the run. */
 const FAULTS = FAULT_NAMES.filter((name) => name !== 'clock')

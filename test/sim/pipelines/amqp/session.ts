@@ -23,6 +23,7 @@ export class SimSession {
   readonly name: string
   readonly node: NodeRun
   isOpen = true
+  consumerTag = ''
   /** The error that has ended the session. */
   error: ExchangeError | undefined
   /** The cluster has fenced the node or demoted it for a broken link. That ends its sessions, but the node may not know that yet. */
@@ -97,7 +98,10 @@ export class SimSession {
     this.#deliver = deliver
     return this.call((channel) => {
       channel.setPrefetch(prefetch, false)
-      return channel.consume({ queue, consumerTag: '', noAck: false, exclusive: false, arguments: new Map() }, () => {})
+      return channel.consume(
+        { queue, consumerTag: '', noAck: false, exclusive: false, arguments: new Map() },
+        (tag) => (this.consumerTag = tag),
+      )
     })
   }
 
