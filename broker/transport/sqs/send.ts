@@ -1,7 +1,7 @@
 /** `SendMessage` and `SendMessageBatch`. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { openWriter } from '../../records/operations/open-writer.ts'
-import { writeShared } from '../../records/shared-writes.ts'
+import { writeShared } from '../../records/operations/shared-writes.ts'
 import type { WrittenRecord } from '../../records/topic-writer.ts'
 import { batchResponse, entriesOf, type EntryResult, runEntries, singleResponse } from './batches.ts'
 import { type Action, type Call, isFifo, queueOf } from './call.ts'

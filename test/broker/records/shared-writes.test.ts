@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest'
 import { FULL_ACCESS, NODE_ACCESS } from '../../../broker/access/access.ts'
 import type { RequestContext } from '../../../broker/access/request-context.ts'
-import { type SharedWrite, writeShared } from '../../../broker/records/shared-writes.ts'
+import { type SharedWrite, writeShared } from '../../../broker/records/operations/shared-writes.ts'
 import type { NewRecord } from '../../../broker/records/topic-writer.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 

@@ -2,12 +2,12 @@
  * Combines the small writes that a caller makes at the same time, on different connections, into one batch. A write never waits for
  * another: only those that are ready in the same microtask are combined.
  */
-import type { TopicMetadata } from '../../controller/metadata/image.ts'
-import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
-import { encodeCaller } from '../access/forwarded-caller.ts'
-import type { RequestContext } from '../access/request-context.ts'
-import { append } from './append.ts'
-import type { NewRecord, TopicWriter, WrittenRecord } from './topic-writer.ts'
+import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
+import { encodeCaller } from '../../access/forwarded-caller.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { append } from '../append.ts'
+import type { NewRecord, TopicWriter, WrittenRecord } from '../topic-writer.ts'
 
 const SHARED_BYTES_MAX = 64 * 1024
 
