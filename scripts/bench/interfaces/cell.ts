@@ -37,7 +37,7 @@ export interface Interface {
   readonly onlyMode?: Readonly<Partial<Record<FeatureName, Mode>>>
   /** Returns true if a cell starts a process for each record or transaction, which takes longer than the work. */
   readonly startsProcesses?: (feature: FeatureName, mode: Mode) => boolean
-  /** True if workers get no confirmation of their acknowledgements. */
+  /** True if a worker takes its next job before its acknowledgement is confirmed. */
   readonly hasUnconfirmedAcks?: boolean
 }
 

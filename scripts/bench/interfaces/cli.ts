@@ -54,6 +54,7 @@ function consume(cell: Cell, ...flags: string[]): Promise<void> {
 }
 
 export const cli: Interface = {
+  hasUnconfirmedAcks: true,
   onlyMode: { group: 'bulk', add: 'singly' },
   startsProcesses: (feature, mode) =>
     ['work', 'transaction'].includes(feature) || (mode === 'singly' && !['read', 'filter'].includes(feature)),
