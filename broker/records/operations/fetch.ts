@@ -30,7 +30,9 @@ import { readBatchSize, readLastOffset, readLeaderEpoch } from '../../../protoco
 import { detachSlice, totalBytes } from '../../../protocol/bytes/buffers.ts'
 import { Loan } from '../../../protocol/bytes/message-pool.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { TombstoneOffsets } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { gapAt } from '../../../protocol/records/offset-gaps.ts'
+import { isCompacted } from '../../../protocol/settings/topic-config.ts'
 import type { Access } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
@@ -136,6 +138,8 @@ export interface FetchResult {
   readonly aborted?: BatchesWithAborted['aborted']
   /** The follower from which the consumer should read. The result then has no batches. */
   readonly preferredReplica?: number | undefined
+  /** Set only for a compacted topic. */
+  readonly tombstones?: TombstoneOffsets | undefined
 }
 
 export interface Watermarks {
@@ -618,9 +622,14 @@ function resultOf(partition: Partition, endOffset: number, batches: readonly Buf
     highWatermark: endOffset,
     logStartOffset: partition.records.logStartOffset,
     batches,
+    tombstones: isCompacted(partition.config) ? tombstonesOf(partition) : undefined,
   }
   if (partition.records.transactions === undefined) return result
   return { ...result, watermarks: { highWatermark: partition.highWatermark, lastStableOffset: partition.stableOffset } }
+}
+
+function tombstonesOf({ log: { compactor } }: Partition): TombstoneOffsets {
+  return { appliedBelow: compactor.appliedBelow, expiredBelow: compactor.expiredBelow }
 }
 
 function failedResult(entry: FetchPartition, error: TidemarkError): FetchResult {
