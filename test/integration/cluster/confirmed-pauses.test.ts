@@ -18,12 +18,14 @@ beforeAll(async () => {
 })
 
 const webhook = async (name: string) => cluster.tm.admin.push.create(name, { topic: 'orders', url: (await Receiver.start()).url })
+const route = (name: string) => cluster.tm.admin.routes.create(name, { from: 'orders', to: 'copies' })
 const pauseOf = (name: string) => ({ resources: [{ resource: { scope: 'CONFIG_SCOPE_GROUP', name }, set: { paused: 'true' } }] })
 
 it.each([
   ['Cluster/AlterConfigs', async () => {}, pauseOf],
   ['Push/PauseSubscription', webhook, (name: string) => ({ name })],
   ['Push/DeleteSubscription', webhook, (name: string) => ({ name })],
+  ['Routes/PauseRoute', route, (name: string) => ({ name })],
 ])('%s is confirmed only when a slow node has applied it', async (call, create, requestFor) => {
   const name = call.replace('/', '-')
   await create(name)

@@ -1,15 +1,18 @@
-/** Offset lookups at a leader that does not know yet that its topic was deleted and created again. */
+/** Requests at a leader that does not know yet that its topic was deleted and created again. */
 import { expect, it } from 'vitest'
 import type { Broker } from '../../../broker/broker.ts'
+import { ResponseShare } from '../../../broker/limits/response-memory.ts'
 import { listOffsetsAtLeaders } from '../../../broker/queues/operations/at-leader.ts'
 import { lookUpPositions } from '../../../broker/records/log-positions.ts'
 import { nodeContext } from '../../../broker/records/node-context.ts'
+import { type FetchResponse, fetch, fetchPartition } from '../../../broker/records/operations/fetch.ts'
 import { findOffsets } from '../../../broker/records/operations/logs.ts'
+import { TopicWriter } from '../../../broker/records/topic-writer.ts'
 import { createTopics } from '../../../broker/topics/operations/topics.ts'
 import { kafkaCodeOf } from '../../../broker/transport/kafka/errors.ts'
 import { handleListOffsets } from '../../../broker/transport/kafka/handlers/offsets.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { play, type Scenario } from './scenario.ts'
+import { play, type Scenario, TOPIC } from './scenario.ts'
 
 const NAME = 'again'
 const FIRST = { topic: NAME, partition: 0, leaderEpoch: undefined, target: { kind: 'timestamp', timestampMs: 1 } } as const
@@ -94,4 +97,34 @@ it('after the confirmation, the former leader does not report the end of the del
     const response = await s.cluster.run(handleListOffsets(call as never, request as never))
     expect(response.topics[0]?.partitions).toEqual([{ partitionIndex: 0, errorCode: kafkaCodeOf(new TidemarkError('UNAVAILABLE')) }])
     metadata.release()
+  }))
+
+/** Fetches by name, as a Kafka client does. */
+async function fetchAt(s: Scenario, nodeId: number, topic: string) {
+  const broker = brokerOf(s, nodeId)
+  const request = { maxWaitMs: 0, minBytes: 0, maxBytes: 0, partitions: [fetchPartition(topic, 0, 0)] }
+  const fetching = new Promise<FetchResponse>((done) =>
+    fetch(nodeContext(broker, 'test'), broker, new ResponseShare(broker.responseMemory, 1024 ** 2), request, done),
+  )
+  return (await s.cluster.run(fetching)).results[0]
+}
+
+it('after the confirmation, the former leader neither reads nor writes the deleted topic', () =>
+  play({}, async (s) => {
+    const { stale, broker, metadata } = await deleteUnnoticed(s)
+    await s.cluster.run(createTopics(nodeContext(broker, 'test'), broker, creationOn(broker.config.nodeId)))
+    expect.soft(await fetchAt(s, stale, NAME)).toMatchObject({ error: { retriable: true }, batches: [] })
+    const writer = await s.cluster.run(TopicWriter.open(nodeContext(brokerOf(s, stale), 'test'), brokerOf(s, stale), NAME, async () => []))
+    const record = { key: null, value: Buffer.from('new'), headers: [], partition: 0, timestampMs: broker.time.now() }
+    expect(await s.cluster.run(writer.write([record], { retryMs: 0 }))).toMatchObject([{ error: { retriable: true, outcome: 'failed' } }])
+    metadata.release()
+  }))
+
+it('a leader serves fetches without a controller quorum', () =>
+  play({ replicas: 1 }, async (s) => {
+    await s.send(1)
+    const { leader } = s
+    for (const node of s.cluster.nodes) if (node !== leader) node.kill()
+    await s.advance(10_000)
+    expect(await fetchAt(s, leader.nodeId, TOPIC)).toMatchObject({ error: undefined, batches: [expect.anything()] })
   }))
