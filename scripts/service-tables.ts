@@ -14,6 +14,7 @@ const NODE_SERVICES = [
   'ArchiveReports',
   'Controller',
   'ExchangeNodes',
+  'GroupNodes',
   'MirrorNodes',
   'QueueCoordinator',
   'Quorum',

@@ -16,9 +16,10 @@ import { heartbeat } from '../groups/operations/heartbeat.ts'
 import { resetOffsets } from '../groups/operations/reset-offsets.ts'
 import { stageLibraryOffsets } from '../groups/operations/stage-offsets.ts'
 import { decodeOptionalTopicId } from '../groups/partition-keys.ts'
+import { findSlowestGroup } from '../groups/slowest-group.ts'
 import type { MethodTable } from '../records/method.ts'
 
-export const GROUP_METHODS: MethodTable<Broker, 'Groups'> = {
+export const GROUP_METHODS: MethodTable<Broker, 'Groups' | 'GroupNodes'> = {
   'Groups/FindCoordinators': { permissions: [group('describe')], run: findCoordinators },
   'Groups/Heartbeat': { permissions: [group('read'), topic('describe')], run: heartbeat },
   'Groups/CommitOffsets': { permissions: COMMIT, run: commitOrStageOffsets },
@@ -28,6 +29,7 @@ export const GROUP_METHODS: MethodTable<Broker, 'Groups'> = {
   'Groups/ResetOffsets': { permissions: COMMIT, audit: OFFSET_RESET, run: resetOffsets },
   'Groups/DeleteGroups': { permissions: [group('delete')], run: deleteListedGroups },
   'Groups/DeleteOffsets': { permissions: [group('delete'), topic('read')], run: deleteOffsets },
+  'GroupNodes/FindSlowestGroup': { kind: 'read', run: (_, broker, request) => findSlowestGroup(broker, request) },
 }
 
 /** Commits have the types of the pure state machine, which Kafka clients, routes and mirrors also use. */

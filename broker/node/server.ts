@@ -487,7 +487,7 @@ class Node implements RunningNode {
   #startBackgroundTasks({ partitions, counters, failingTasks, retention: holds }: Broker): { close(): Promise<void> }[] {
     const { retentionCheckMs, scrubPeriodMs: periodMs, limits } = this.#config
     const retention = new RetentionLoop(partitions, counters, failingTasks, this.#runtime, retentionCheckMs, holds)
-    const compaction = new CompactionLoop(partitions, counters.compaction, failingTasks, this.#runtime, this.#config)
+    const compaction = new CompactionLoop(partitions, counters.compaction, failingTasks, this.#runtime, this.#config, holds)
     const pace = { periodMs, bytesPerSecondMax: limits.scrubBytesPerSecondMax }
     const loops = [retention, compaction, new ScrubLoop(() => partitions.open(), this.#runtime, pace, counters)]
     if (this.#openConsole === undefined) return loops

@@ -10,7 +10,7 @@ import type { QueuesAt } from '../queues/leader/retention-guard.ts'
 
 /** A reason to keep the records from `offset` on. `no-queue` is a strict hold without a queue, and `unknown` a failed listing of the queues. */
 export interface Holder {
-  readonly kind: 'queue' | 'webhook' | 'route' | 'dead-letters' | 'no-queue' | 'unknown'
+  readonly kind: 'queue' | 'webhook' | 'route' | 'group' | 'dead-letters' | 'no-queue' | 'unknown'
   /** Undefined if there is no group, or it is not known. */
   readonly group?: string | undefined
   readonly offset: number

@@ -17,7 +17,7 @@ export const METRICS: Metrics<RetentionMonitoringDeps> = [
     [
       {
         name: 'tidemark_retention_held_bytes',
-        help: 'Size of the expired records that are kept for a queue, a webhook, a route or as unresolved dead letters',
+        help: 'Size of the expired records that are kept for a queue, a webhook, a route or a consumer group, or as unresolved dead letters',
         note: 'A partition without such records has no series.',
         read: ({ bytes }) => bytes,
       },
@@ -58,9 +58,11 @@ const CAUSES: Readonly<Record<Holder['kind'], (group: string) => string>> = {
   queue: (group) => `the unfinished jobs of group ${group}; start its workers, or run \`tidemark queue delete\` if it is no longer used`,
   webhook: (group) => `webhook ${group}; resume or repair it, or delete it and its queue`,
   route: (group) => `route ${group}; resume, repair or delete it`,
+  group: (group) =>
+    `consumer group ${group}, which has not read its tombstones; start it, or run \`tidemark group delete\` if it is no longer used`,
   'dead-letters': () => 'unresolved dead letters; run `tidemark queue dead redrive` or `tidemark queue dead drop`',
   'no-queue': () => 'a first queue, because the topic sets retention.hold.unfinished=true; start a worker, or reset the setting',
-  unknown: () => 'the progress of its queues, which a coordinator does not report; check for offline partitions',
+  unknown: () => 'the progress of its readers, which a coordinator does not report; check for offline partitions',
 }
 
 export function healthWarnings(access: Access, { retention }: RetentionMonitoringDeps): HealthReason[] {

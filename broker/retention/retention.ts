@@ -1,18 +1,21 @@
 /**
  * Makes retention wait for the queues, webhooks, routes and unresolved dead letters of the partitions that this node leads. The state is in
- * memory, and each retention check computes it again.
+ * memory, and each retention check computes it again. Compaction keeps the tombstones that those readers and consumer groups have not reached.
  *
  * A reader that has stopped would let its topic fill the disk, which stops every topic. When space is low, writes to that topic alone are
  * therefore refused.
  */
 import type { StoredRoute } from '../../controller/metadata/routes.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { isInternalTopic } from '../../protocol/naming/internal-topics.ts'
 import { countOffsets } from '../../protocol/records/offset-gaps.ts'
 import type { CommittedOffset } from '../groups/operations/groups.ts'
+import { slowestGroups } from '../groups/slowest-group.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { RetentionHook } from '../partitions/retention-loop.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { unheldOffset } from '../partitions/unheld-offset.ts'
+import { listQueues } from '../queues/list-queues.ts'
 import type { Queues } from '../queues/queues.ts'
 import { loadOffsets } from '../routes/position-store.ts'
 import { positionOf } from '../routes/position.ts'
@@ -81,7 +84,9 @@ export class Retention implements RetentionHook {
 
   async applyRetention(partition: Partition): Promise<number> {
     const { log } = partition
+    const before = this.#holds.get(partition)
     const limit = await this.#review(partition)
+    if (!this.#holds.has(partition)) await this.#reviewTombstones(partition, before)
     // A follower takes its log start offset from the leader.
     if (!partition.isLeader || partition.log !== log) return 0
     return this.#broker.queues.retentionGuard.applyRetention(partition, limit)
@@ -108,9 +113,41 @@ export class Retention implements RetentionHook {
       : Number.POSITIVE_INFINITY
   }
 
+  /** The first offset whose tombstone a reader still needs. Each replica asks for itself, because they compact independently. */
+  async neededTombstoneOffset(partition: Partition): Promise<number> {
+    return (await this.#tombstoneHolder(partition))?.offset ?? Number.POSITIVE_INFINITY
+  }
+
+  /** A reader without a stored position has seen no key, so it needs no tombstone. */
+  async #tombstoneHolder({ config, topic, topicId, partition }: Partition): Promise<Holder | undefined> {
+    if (!config.holdsUnfinished || isInternalTopic(topic)) return undefined
+    try {
+      const [queues, groups] = await Promise.all([
+        listQueues(this.#broker, { topicId }, 0),
+        slowestGroups(this.#broker, topicId, partition),
+      ])
+      const { pushes, routes } = this.#broker.view.image
+      return slowestOf([
+        ...queues
+          .filter((queue) => queue.partition === partition)
+          .map(({ group, startOffset }): Holder => ({ kind: pushes.has(group) ? 'webhook' : 'queue', group, offset: startOffset })),
+        ...groups.map(({ group = '', offset }): Holder => ({ kind: routes.has(group) ? 'route' : 'group', group, offset })),
+      ])
+    } catch (error) {
+      this.#broker.runtime.log.debug('retention.readers-unknown', { topic, partition, error: TidemarkError.from(error).message })
+      return { kind: 'unknown', offset: 0 }
+    }
+  }
+
+  async #reviewTombstones(partition: Partition, before: Hold | undefined): Promise<void> {
+    const { overdueBytes, overdueBelow } = partition.log.compactor.overdue
+    const holder = overdueBytes > 0 ? await this.#tombstoneHolder(partition) : undefined
+    if (holder !== undefined && holder.offset < overdueBelow) this.#hold(partition, holder, overdueBytes, before)
+  }
+
   /** Updates the partition's state, and returns the offset up to which retention may delete. */
   async #review(partition: Partition): Promise<number> {
-    const { records, config, highWatermark } = partition
+    const { log, records, config, highWatermark } = partition
     const topic = this.#broker.view.image.topics.get(partition.topic)
     const isDeadLetters = topic !== undefined && hasDeadLetters(topic, this.#targets)
     const { logStartOffset } = records
@@ -125,16 +162,15 @@ export class Retention implements RetentionHook {
     }
     const holder = slowestOf(holders)
     const limit = Math.max(holder?.offset ?? highWatermark, await unheldOffset(partition, 1))
-    if (holder !== undefined && limit < expiredOffset) this.#hold(partition, holder, expiredOffset)
+    if (holder !== undefined && limit < expiredOffset)
+      this.#hold(partition, holder, log.estimateBytesFrom(holder.offset) - log.estimateBytesFrom(expiredOffset), this.#holds.get(partition))
     else this.#holds.delete(partition)
     return Math.min(limit, this.#checkedBelow.get(partition) ?? 0)
   }
 
-  #hold(partition: Partition, holder: Holder, expiredOffset: number): void {
-    const { log, topic, records } = partition
-    const before = this.#holds.get(partition)
+  #hold(partition: Partition, holder: Holder, bytes: number, before: Hold | undefined): void {
+    const { topic, records } = partition
     const isStalled = before?.holder.offset === holder.offset
-    const bytes = log.estimateBytesFrom(holder.offset) - log.estimateBytesFrom(expiredOffset)
     this.#holds.set(partition, { partition, holder, bytes, isStalled })
     const fields = { topic, partition: partition.partition, group: holder.group, offset: Math.max(holder.offset, records.logStartOffset) }
     if (isStalled && !before.isStalled) this.#broker.runtime.log.info('retention.held', fields)

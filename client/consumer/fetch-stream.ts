@@ -30,6 +30,8 @@ export interface FetchSettings {
   readonly maxWaitMs: number
   readonly minBytes: number
   readonly isUncommitted?: boolean
+  /** With `error`, a tombstone that expires before it is fetched puts the position out of range. */
+  readonly onOutOfRange?: 'error' | 'earliest' | 'latest' | undefined
 }
 
 interface FetchRequest extends SentRequest {

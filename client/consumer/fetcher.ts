@@ -277,6 +277,10 @@ export class Fetcher {
       return
     }
     partition.pending = undefined
+    if (partition.hasMissedTombstone(result.tombstones) && this.#settings.onOutOfRange === 'error') {
+      this.#events.outOfRange(partition, missedTombstoneError(partition))
+      return
+    }
     partition.failureCount = 0
     partition.highWatermark = result.highWatermark
     if (result.preferredReplica !== undefined) partition.follower = this.#client.addressOf(result.preferredReplica)
@@ -374,6 +378,14 @@ export class Fetcher {
     if (this.#events.isRetriable(error)) this.#retryLater(partition, error)
     else this.#fail(partition, error)
   }
+}
+
+function missedTombstoneError({ topic, partition, fetchOffset }: PartitionFetch): TidemarkError {
+  const cause = `a tombstone of ${topic}-${partition} at or after offset ${fetchOffset} has expired before this consumer read it`
+  return new TidemarkError(
+    'OFFSET_OUT_OF_RANGE',
+    `${cause}; rebuild what you have derived from the topic, and use a group or raise delete.retention.ms`,
+  )
 }
 
 /** The unused part of the partition's share of the budget, or 0 unless it follows the end of the log. */

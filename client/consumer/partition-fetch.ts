@@ -1,5 +1,6 @@
 /** The read state of one partition: its fetch offset, prefetched batches and delivery position. */
 import type { TidemarkError } from '../../protocol/errors.ts'
+import type { TombstoneOffsets } from '../../protocol/gen/tidemark/v1/log.ts'
 import { readLastOffset } from '../../protocol/records/batch-header.ts'
 
 /** A fetched batch that has not been decoded yet. */
@@ -52,6 +53,8 @@ export class PartitionFetch {
    * below it.
    */
   deliveredOffset = 0
+  /** The tombstones below this offset had taken effect at the first fetch since the last seek, so they delete nothing that was read. */
+  settledBelow: number | undefined
   failureCount = 0
   /** The last fetch error. Only meaningful while `failureCount` is above 0. */
   lastError: TidemarkError | undefined
@@ -75,6 +78,12 @@ export class PartitionFetch {
 
   get isAtEnd(): boolean {
     return this.position >= this.endOffset
+  }
+
+  /** Whether compaction has removed a tombstone that was still to be fetched, and whose key may have been read. Call it for each result. */
+  hasMissedTombstone(tombstones: TombstoneOffsets | undefined): boolean {
+    this.settledBelow ??= tombstones?.appliedBelow
+    return tombstones !== undefined && tombstones.expiredBelow > Math.max(this.fetchOffset, this.settledBelow ?? 0)
   }
 
   /** Advances the position past `lastOffset`. */
@@ -111,6 +120,7 @@ export class PartitionFetch {
     this.bufferedBytes = 0
     this.withinBatch = undefined
     this.schemaRetry = undefined
+    this.settledBelow = undefined
     this.generation++
     this.readFrom(offset, nowMs)
     return droppedBytes

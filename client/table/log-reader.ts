@@ -77,7 +77,8 @@ export class LogReader {
     this.#stop.signal.addEventListener('abort', () => this.#wake())
     // The first fetch does not wait for records, so that its response reveals a missing permission even if the topic is empty.
     const defaults = readingSettings({}, STALL_TIMEOUT_MS)
-    const settings = { ...defaults, maxWaitMs: 0 }
+    // Without `onOutOfRange`, the fetcher leaves missed tombstones to `GapCheck`.
+    const settings = { ...defaults, maxWaitMs: 0, onOutOfRange: undefined }
     this.#fetcher = new Fetcher(client, settings, {
       arrived: () => {
         settings.maxWaitMs = defaults.maxWaitMs

@@ -30,6 +30,7 @@ const FEATURES = {
   'duplicate-search': { level: 9, title: 'the cancellation of duplicates that a queue has not read' },
   'acl-networks': { level: 9, title: 'an ACL for a network or for a non-canonical IPv6 address' },
   'confirmed-gaps': { level: 9, title: 'skipping the confirmed gaps of a mirror' },
+  'held-tombstones': { level: 9, title: 'keeping tombstones for consumer groups' },
   'log-out': { level: 9, title: 'the revocation of a session' },
   'cursor-topic-ids': { level: 9, title: 'topic ids in HTTP cursors' },
   'restored-tails': { level: 9, title: 'restoring a mirror with open transactions' },

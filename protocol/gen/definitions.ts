@@ -8,6 +8,7 @@ import { ClusterService } from './tidemark/v1/cluster.ts'
 import { ControllerService } from './tidemark/v1/controller.ts'
 import { DeadLettersService } from './tidemark/v1/dead_letters.ts'
 import { ExchangeNodesService } from './tidemark/v1/exchange_nodes.ts'
+import { GroupNodesService } from './tidemark/v1/group_nodes.ts'
 import { GroupsService } from './tidemark/v1/groups.ts'
 import { JobsService } from './tidemark/v1/jobs.ts'
 import { LogService } from './tidemark/v1/log.ts'
@@ -92,6 +93,7 @@ export const DEFINITIONS = {
   'ExchangeNodes/CallQueueHome': ExchangeNodesService.callQueueHome,
   'ExchangeNodes/DeliverReplies': ExchangeNodesService.deliverReplies,
   'ExchangeNodes/CountTemporaryQueues': ExchangeNodesService.countTemporaryQueues,
+  'GroupNodes/FindSlowestGroup': GroupNodesService.findSlowestGroup,
   'Groups/FindCoordinators': GroupsService.findCoordinators,
   'Groups/Heartbeat': GroupsService.heartbeat,
   'Groups/CommitOffsets': GroupsService.commitOffsets,

@@ -9,7 +9,7 @@ import { BinaryWriter } from '@bufbuild/protobuf/wire'
 import { thrownMessage } from '../../runtime/identity.ts'
 import { TidemarkError } from '../errors.ts'
 import { ErrorDetail } from '../gen/tidemark/v1/errors.ts'
-import { type Acks, type FetchRequest, LogService, type ProduceResponse } from '../gen/tidemark/v1/log.ts'
+import { type Acks, type FetchRequest, LogService, type ProduceResponse, TombstoneOffsets } from '../gen/tidemark/v1/log.ts'
 import { bytesTag, FieldReader, FieldWriter, varintTag } from './protobuf-fields.ts'
 import { FIELDS_MAX } from './request-bounds.ts'
 import { scatter } from './scatter-message.ts'
@@ -40,6 +40,7 @@ export interface PartitionFetchResultMessage {
   /** Each buffer holds one or more complete batches. */
   readonly batches: readonly Buffer[]
   readonly preferredReplica?: number | undefined
+  readonly tombstones?: TombstoneOffsets | undefined
 }
 
 export interface FetchResponseMessage {
@@ -147,6 +148,7 @@ export function encodeFetchResponse(message: FetchResponseMessage): Buffer {
     writer.uint(4, result.highWatermark)
     writer.uint(5, result.logStartOffset)
     writer.optionalUint(7, result.preferredReplica)
+    if (result.tombstones !== undefined) writer.bytes(8, TombstoneOffsets.encode(result.tombstones).finish())
     writer.endMessageWith(start, 6, result.batches)
   }
   return scatter(writer.pieces())
@@ -176,6 +178,7 @@ function decodePartitionFetchResult(reader: FieldReader): PartitionFetchResultMe
     logStartOffset: 0,
     batches: [] as Buffer[],
     preferredReplica: undefined as number | undefined,
+    tombstones: undefined as TombstoneOffsets | undefined,
   }
   while (reader.hasMore) {
     const tag = reader.uint()
@@ -186,6 +189,7 @@ function decodePartitionFetchResult(reader: FieldReader): PartitionFetchResultMe
     else if (tag === varintTag(5)) result.logStartOffset = reader.uint()
     else if (tag === bytesTag(6)) result.batches = [reader.bytes()]
     else if (tag === varintTag(7)) result.preferredReplica = reader.uint32()
+    else if (tag === bytesTag(8)) result.tombstones = TombstoneOffsets.decode(reader.bytes())
     else reader.skip(tag)
   }
   return result

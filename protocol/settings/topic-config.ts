@@ -244,7 +244,7 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
     field: 'holdsUnfinished',
     type: { kind: 'boolean' },
     defaultText: 'true',
-    text: 'Whether retention.ms waits for the queues, webhooks, routes and unresolved dead letters of the topic. If explicitly set to true, retention.bytes waits too, and nothing is deleted while the topic has no queue. Consumer groups do not delay retention, and compaction is not affected.',
+    text: 'Whether retention.ms waits for the queues, webhooks, routes and unresolved dead letters of the topic. If explicitly set to true, retention.bytes waits too, and nothing is deleted while the topic has no queue. Consumer groups do not delay retention. Unless it is false, compaction keeps a tombstone until every queue, webhook, route and consumer group has passed it.',
   },
   'backlog.max.records': {
     field: 'backlogMaxRecords',

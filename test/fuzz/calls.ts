@@ -31,6 +31,7 @@ import { contract, fieldsOf, noteFields, sampleMessage, sampleMessages, type Voc
 import { must } from './target.ts'
 import { MirrorNodesService } from '../../protocol/gen/tidemark/v1/mirror_nodes.ts'
 import { ExchangeNodesService } from '../../protocol/gen/tidemark/v1/exchange_nodes.ts'
+import { GroupNodesService } from '../../protocol/gen/tidemark/v1/group_nodes.ts'
 import { MirrorsService } from '../../protocol/gen/tidemark/v1/mirrors.ts'
 
 /** Every method of the gRPC API. */
@@ -78,6 +79,7 @@ const CODECS = new Map(
     MirrorsService,
     MirrorNodesService,
     ExchangeNodesService,
+    GroupNodesService,
     QuotasService,
     AccessService,
     replicaService,

@@ -62,6 +62,7 @@ const fetchResponse = fc.record({
       highWatermark: uint53,
       logStartOffset: uint53,
       preferredReplica: fc.option(fc.nat(), { nil: undefined }),
+      tombstones: fc.option(fc.record({ appliedBelow: uint53, expiredBelow: uint53 }), { nil: undefined }),
       batches: fc.array(bytes, { maxLength: 3 }),
     }),
     { maxLength: 4 },

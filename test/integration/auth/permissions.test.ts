@@ -36,6 +36,7 @@ const PREFIX = 'tidemark.v1.'
 const FOR_NODES = [
   'ArchiveReports',
   'Controller',
+  'GroupNodes',
   'MirrorNodes',
   'ExchangeNodes',
   'Quorum',

@@ -227,7 +227,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 
   it.runIf(!isSecured)('does not resurrect a key whose tombstone has been compacted away', async () => {
     const configs = { ...COMPACTED.configs, 'segment.bytes': '64KiB', 'delete.retention.ms': '0ms', 'min.cleanable.dirty.ratio': '0' }
-    const queue = await failed('erased', 2, { configs })
+    // By default, the tombstone would wait for the queue.
+    const queue = await failed('erased', 2, { configs: { ...configs, 'retention.hold.unfinished': 'false' } })
     await tm.producer().send('erased', { key: 'k1', value: null })
     const keys = async (): Promise<string[]> => {
       await tm.producer().send('erased', { key: 'filler', value: Buffer.alloc(40_000) })

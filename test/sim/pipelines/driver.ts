@@ -115,7 +115,12 @@ export class Driver {
     const configs = {
       partitioner,
       ...(compaction !== 'none' && { 'cleanup.policy': 'compact', 'delete.retention.ms': String(deleteRetentionMs) }),
-      ...(compaction === 'eager' && { 'max.compaction.lag.ms': '300', 'min.cleanable.dirty.ratio': '0' }),
+      // Without the hold, a tombstone can expire ahead of a route, which must report that.
+      ...(compaction === 'eager' && {
+        'max.compaction.lag.ms': '300',
+        'min.cleanable.dirty.ratio': '0',
+        'retention.hold.unfinished': 'false',
+      }),
     }
     return this.#tm.admin.createTopic(name, { partitions, replicas: 3, configs })
   }

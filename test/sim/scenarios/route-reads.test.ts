@@ -11,7 +11,13 @@ const CONFIG = {
   transactions: { ...SIM_CONFIG.transactions, statePartitions: 1 },
   compactionCheckMs: 100,
 }
-const COMPACTED = { 'cleanup.policy': 'compact', 'max.compaction.lag.ms': '200', 'delete.retention.ms': '300' }
+/** Without the hold, so that a tombstone can expire before a route has read it. */
+const COMPACTED = {
+  'cleanup.policy': 'compact',
+  'retention.hold.unfinished': 'false',
+  'max.compaction.lag.ms': '200',
+  'delete.retention.ms': '300',
+}
 
 /** The route `copy` from the scenario's compacted topic to `copies`. */
 function routeOf(s: Scenario) {

@@ -254,7 +254,11 @@ export interface PartitionFetchResult {
    * The id of a follower in the request's rack. The result then has no batches. Fetch from that node, and return to the leader after any
    * error.
    */
-  preferredReplica?: number | undefined;
+  preferredReplica?:
+    | number
+    | undefined;
+  /** Set only for a compacted topic. */
+  tombstones?: TombstoneOffsets | undefined;
 }
 
 /** Offsets to look up, one per entry. */
@@ -356,7 +360,7 @@ export interface PartitionOffset {
   tombstones?: TombstoneOffsets | undefined;
 }
 
-/** How far the leader's compaction has processed tombstones. A reader can use it to check that it has missed no deletion. */
+/** How far a replica's compaction has processed tombstones. A reader can use it to check that it has missed no deletion. */
 export interface TombstoneOffsets {
   /** The records that the tombstones below this offset delete have been removed. */
   appliedBelow: number;
@@ -1485,6 +1489,7 @@ function createBasePartitionFetchResult(): PartitionFetchResult {
     logStartOffset: 0,
     batches: Buffer.alloc(0),
     preferredReplica: undefined,
+    tombstones: undefined,
   };
 }
 
@@ -1510,6 +1515,9 @@ export const PartitionFetchResult: MessageFns<PartitionFetchResult> = {
     }
     if (message.preferredReplica !== undefined) {
       writer.uint32(56).uint32(message.preferredReplica);
+    }
+    if (message.tombstones !== undefined) {
+      TombstoneOffsets.encode(message.tombstones, writer.uint32(66).fork()).join();
     }
     return writer;
   },
@@ -1581,6 +1589,14 @@ export const PartitionFetchResult: MessageFns<PartitionFetchResult> = {
             }
 
             message.preferredReplica = reader.uint32();
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.tombstones = TombstoneOffsets.decode(reader, reader.uint32());
             continue;
           }
         }
