@@ -30,8 +30,10 @@ export const CALL_STREAM = {
 
 /** The handlers of the methods whose rows have no operation. */
 const HANDLERS: Readonly<Partial<Record<MethodName, RequestHandler<never, unknown>>>> = {
-  'Log/Produce': (context, broker, _memory, request, { respond, fail }) =>
-    void handleProduce(context, broker, request, (response) => respond(response, 0), fail),
+  'Log/Produce': (context, broker, _memory, request, { respond, fail }) => {
+    handleProduce(context, broker, request, (response) => respond(response, 0), fail)
+    return undefined
+  },
   'Queues/Work': handleWork,
 }
 
@@ -44,7 +46,8 @@ export function serveCalls(broker: Broker, stream: StreamCall<StreamedCall, Stre
     const { correlationId, path, cancels } = message
     if (path === '') {
       if (cancels !== undefined) calls.get(cancels)?.cancel()
-      return void respond({ correlationId, response: EMPTY, error: undefined }, 0)
+      respond({ correlationId, response: EMPTY, error: undefined }, 0)
+      return undefined
     }
     const call = new ServedCall(broker, memory, isFromNode, ({ response, error, outcome }, bytes, decodedBytes) => {
       calls.delete(correlationId)

@@ -36,16 +36,21 @@ it('combines concurrent writes, and gives each the results of its own records', 
   expect(sizes).toEqual([4, 1])
 })
 
-it.each<[string, Partial<SharedWrite>, object?]>([
+it.each<[string, Partial<SharedWrite>]>([
   ['another topic', { topic: topicOf('b') }],
   ['another principal', { context: contextOf({ access: NODE_ACCESS }) }],
   ['another client id', { context: contextOf({ clientId: 'other' }) }],
-  ['another node', {}, {}],
   ['a backlog limit', { topic: topicOf('a', 10) }],
   ['a delayed record', { records: [{ ...recordOf(), due: { atMs: 1, delayMs: 1 } }] }],
   ['a large record', { records: [recordOf(64 * 1024)] }],
-])('does not combine a write with one that has %s', async (_, fields, node = undefined) => {
+])('does not combine a write with one that has %s', async (_, fields) => {
   const { write, sizes } = setUp()
-  await Promise.all([write(), write(fields, node)])
+  await Promise.all([write(), write(fields)])
+  expect(sizes).toEqual([1, 1])
+})
+
+it('does not combine the writes of two nodes in one process', async () => {
+  const { write, sizes } = setUp()
+  await Promise.all([write(), write({}, {})])
   expect(sizes).toEqual([1, 1])
 })
