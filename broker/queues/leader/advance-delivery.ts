@@ -52,26 +52,19 @@ export class AdvanceDelivery {
     return this.#timer !== undefined
   }
 
-  /** Ends the previous lease, and requests one on `offset` for the worker of the oldest of the `waiting` long polls. */
+  /** Ends the previous lease, and requests one on `offset`, for the worker of the oldest of the `waiting` long polls if there is one. */
   beginRound(id: number, offset: number, calls: readonly PendingCall[], waiting: readonly PendingCall[]): AdvanceLeaseCall {
+    const previous = this.#usable?.lease
     this.drop()
     const { report } = this
     if (!calls.some(({ request }) => request.settlements[0]?.outcome.kind === 'done')) return { report }
     const sentMs = this.#clock.monotonic()
     const isFrequent = sentMs - this.#acknowledgedMs < ADVANCE_LEASE_MS
     this.#acknowledgedMs = sentMs
-    const poll = waiting.find(isPoll)
-    // A node sends its consumers' acknowledgements with a request for messages, and polls as soon as that has returned none.
-    const call = poll ?? waiting.find(({ isDone, servesConsumers }) => !isDone && servesConsumers)
-    if (!isFrequent || call === undefined || call.atMs <= sentMs) return { report }
-    const { worker, wanted, policy, isOrdered } = call.request
-    // Only with `reportsStart` is an expiry excused, so that a job which a failover has left undelivered keeps its attempts.
-    if ((wanted.reportsStart !== true && !call.servesConsumers) || policy !== undefined || isOrdered) return { report }
-    const isAlone = waiting.every(({ request }) => request.worker === worker || request.wanted.max === 0)
-    const endOffset = call.servesConsumers && isAlone ? offset + RANGE_OFFSETS : undefined
-    const lease = { id, offset, endOffset, worker, leaseMs: wanted.leaseMs, attemptsMax: wanted.attemptsMax, isVoid: false }
-    this.#requested = { lease, poll: endOffset === undefined ? poll : undefined, sentMs }
-    return { report, wanted: lease }
+    const wanted = isFrequent ? (leaseForPoll(id, offset, waiting, sentMs) ?? renewalOf(previous, id, offset, waiting)) : undefined
+    if (wanted === undefined) return { report }
+    this.#requested = { ...wanted, sentMs }
+    return { report, wanted: wanted.lease }
   }
 
   /** Call with every response. If an earlier one was lost, it can show that the lease of that round was granted. */
@@ -122,6 +115,34 @@ export class AdvanceDelivery {
     this.#timer?.cancel()
     this.#timer = this.#usable = undefined
   }
+}
+
+type WantedLease = Omit<HeldLease, 'sentMs'>
+
+function leaseForPoll(id: number, offset: number, waiting: readonly PendingCall[], nowMs: number): WantedLease | undefined {
+  const poll = waiting.find(isPoll)
+  // A node sends its consumers' acknowledgements with a request for messages, and polls as soon as that has returned none.
+  const call = poll ?? waiting.find(({ isDone, servesConsumers }) => !isDone && servesConsumers)
+  if (call === undefined || call.atMs <= nowMs) return undefined
+  const { worker, wanted, policy, isOrdered } = call.request
+  // Only with `reportsStart` is an expiry excused, so that a job which a failover has left undelivered keeps its attempts.
+  if ((wanted.reportsStart !== true && !call.servesConsumers) || policy !== undefined || isOrdered) return undefined
+  const isAlone = waiting.every(({ request }) => request.worker === worker || request.wanted.max === 0)
+  const endOffset = call.servesConsumers && isAlone ? offset + RANGE_OFFSETS : undefined
+  const lease = { id, offset, endOffset, worker, leaseMs: wanted.leaseMs, attemptsMax: wanted.attemptsMax, isVoid: false }
+  return { lease, poll: endOffset === undefined ? poll : undefined }
+}
+
+/** Continues the range of a node that has no poll at the moment, because its consumers are busy. */
+function renewalOf(
+  lease: QueueAdvanceLease | undefined,
+  id: number,
+  offset: number,
+  waiting: readonly PendingCall[],
+): WantedLease | undefined {
+  if (lease?.endOffset === undefined || waiting.length === 0) return undefined
+  const onlySettles = waiting.every(({ request }) => request.worker === lease.worker && request.retirement === undefined)
+  return onlySettles ? { lease: { ...lease, id, offset, endOffset: offset + RANGE_OFFSETS }, poll: undefined } : undefined
 }
 
 function isPoll({ isDone, request }: PendingCall): boolean {
