@@ -69,3 +69,18 @@ it.each(Object.entries(READERS))('every replica keeps a tombstone for %s', (name
     expect(warnings()).toEqual([])
   }),
 )
+
+it('a consumer without a group fails if a tombstone expires ahead of it, but not for one that was gone when it started', () =>
+  play(OPTIONS, async (s) => {
+    const { tm, write, compact } = fixtureOf(s)
+    const open = () => tm.consumer(TOPIC, { start: 'earliest', end: 'now', prefetchBytes: '64KiB', fetchBytes: '64KiB' })
+    await write('token', 'valid')
+    for (let n = 0; n < 4; n++) await write(`large ${n}`, 'x'.repeat(300_000))
+    await write('token', null)
+    const lagging = open()[Symbol.asyncIterator]()
+    expect(String((await s.cluster.run(lagging.next())).value?.key)).toBe('token')
+    expect(await compact()).toEqual([true, true, true])
+    const rest = Array.fromAsync({ [Symbol.asyncIterator]: () => lagging })
+    await expect(s.cluster.run(rest)).rejects.toMatchObject({ code: 'OFFSET_OUT_OF_RANGE', message: expect.stringContaining('tombstone') })
+    expect((await s.cluster.run(Array.fromAsync(open()))).map(({ key }) => String(key))).not.toContain('token')
+  }))
