@@ -3,7 +3,7 @@
  * without bundling, so it must not import other files of the library.
  */
 import { inspect, types } from 'node:util'
-import { serialize } from 'node:v8'
+import { deserialize, serialize } from 'node:v8'
 
 export interface ValueCopy {
   readonly value: unknown
@@ -59,16 +59,48 @@ function isInvalidDate(value: unknown): boolean {
   return types.isDate(value) && Number.isNaN(value.getTime())
 }
 
-/** The name of a class whose instance in `root` a clone would turn into a plain object. Undefined if there is none. */
-export function lostClassOf(root: unknown): string | undefined {
+const NUMBER_BRAND = Symbol.for('tidemark.JsonNumber')
+
+/** Stands for the prototype of `JsonNumber` in a thread, which cannot import it. */
+export const NUMBER_PROTOTYPE: object = {
+  [NUMBER_BRAND]: true,
+  toString(this: { readonly text: string }): string {
+    return this.text
+  },
+  toJSON(this: { readonly text: string }): unknown {
+    return JSON.rawJSON(this.text)
+  },
+}
+
+/** Deserializes a `ValueCopy`. */
+export function valueOf(copy: Uint8Array, numberPrototype: object): unknown {
+  const { value, numbers = [] } = deserialize(copy) as ValueCopy
+  for (const number of numbers) Object.setPrototypeOf(number, numberPrototype)
+  return value
+}
+
+/**
+ * The name of a class whose instance in `root` would lose methods or accessors in a clone. Undefined if there is none. If `numbers` is
+ * given, each `JsonNumber` is added to it instead.
+ */
+export function lostClassOf(root: unknown, numbers?: object[]): string | undefined {
   const values = new Set([root])
   for (const value of values) {
     if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value)) continue
-    const name = Reflect.getPrototypeOf(value)?.constructor?.name ?? 'Object'
-    if (!/^(Object|Array(Buffer)?|Map|Set|Date|RegExp)$/.test(name)) return name || '(anonymous)'
+    const prototype = Reflect.getPrototypeOf(value)
+    const name = prototype?.constructor?.name ?? 'Object'
+    const isKept = /^(Object|Array(Buffer)?|Map|Set|Date|RegExp)$/.test(name)
+    if (numbers !== undefined && NUMBER_BRAND in value) numbers.push(value)
+    else if (!isKept && hasMethods(prototype)) return name || '(anonymous)'
     for (const item of name === 'Map' || name === 'Set' ? (value as Iterable<unknown>) : Object.values(value)) values.add(item)
   }
   return undefined
+}
+
+/** A prototype with only a constructor has nothing to lose. */
+function hasMethods(prototype: object | null): boolean {
+  const parent = prototype && Reflect.getPrototypeOf(prototype)
+  return parent !== null && (Reflect.ownKeys(prototype as object).length > 1 || hasMethods(parent))
 }
 
 /** The reason for which a job fails if its `part` has an instance of the class. */

@@ -14,7 +14,7 @@ import { RateLimited } from '../rate-limited.ts'
 import { Reject } from '../reject.ts'
 import type { RunningJob } from '../types.ts'
 import type { Worker } from '../worker.ts'
-import { type ErrorCopy, lostClassOf, lostClassReason, type ValueCopy } from './copies.ts'
+import { type ErrorCopy, lostClassOf, lostClassReason, type ValueCopy, valueOf } from './copies.ts'
 import type { ThreadEvent, ThreadTask } from './thread-main.ts'
 
 /** The time for which the pool twice waits for a blocked thread before it terminates it. */
@@ -65,11 +65,13 @@ export class HandlerThreads {
 
   /** Settles only when the handler has stopped running, so that its key and its permit are not passed on too early. */
   async run(job: RunningJob<unknown, unknown>, signal: AbortSignal, onStart: (() => void) | undefined, worker: Worker): Promise<unknown> {
-    const lostClass = lostClassOf([job.key, job.value])
+    const numbers: object[] = []
+    const lostClass = lostClassOf([job.key, job.value], numbers)
     if (lostClass !== undefined) throw new Reject(lostClassReason('job', lostClass))
+    const copy = serialize({ value: { ...job, after: job.after }, numbers } satisfies ValueCopy)
     // The pool notices that an idle thread has crashed only when it gives it a task.
     for (let retryCount = this.#pool.stats().idleWorkers; ; retryCount--) {
-      const attempt = this.#attempt(job, signal, onStart, worker)
+      const attempt = this.#attempt(job, copy, signal, onStart, worker)
       this.#attempts.add(attempt)
       const outcome = await attempt.finally(() => this.#attempts.delete(attempt))
       if ('result' in outcome) return outcome.result
@@ -88,12 +90,12 @@ export class HandlerThreads {
 
   async #attempt(
     job: RunningJob<unknown, unknown>,
+    copy: Uint8Array,
     signal: AbortSignal,
     onStart: (() => void) | undefined,
     worker: Worker,
   ): Promise<Outcome> {
     const { timers } = this.#runtime
-    const copy = serialize({ ...job, after: job.after })
     const { port1, port2: port } = new MessageChannel()
     // The type check of the console uses the DOM's `MessagePort`, which lacks these methods.
     const events = port1 as unknown as NodeJS.EventEmitter & NodeJS.RefCounted
@@ -120,9 +122,9 @@ export class HandlerThreads {
     events.on('message', (event: ThreadEvent) => {
       try {
         if (event.kind === 'started') onStart?.()
-        else if (event.kind === 'progress') job.progress(valueOf(event.copy))
+        else if (event.kind === 'progress') job.progress(valueOf(event.copy, JsonNumber.prototype))
         else if (event.kind === 'unloadable') stop(errorOf(event.error))
-        else outcome ??= 'copy' in event ? { result: valueOf(event.copy) } : { error: errorOf(event.error) }
+        else outcome ??= 'copy' in event ? { result: valueOf(event.copy, JsonNumber.prototype) } : { error: errorOf(event.error) }
       } catch (error) {
         stop(error)
       }
@@ -165,12 +167,6 @@ function crashOf(error: unknown): string {
 function crashError(crash: unknown): Error {
   const cause = (crash as Error | undefined)?.cause
   return Object.assign(new Error(`the thread of the handler has failed: ${crashOf(crash)}`), isError(cause) && { stack: cause.stack })
-}
-
-function valueOf(copy: Uint8Array): unknown {
-  const { value, numbers = [] } = deserialize(copy) as ValueCopy
-  for (const number of numbers) Object.setPrototypeOf(number, JsonNumber.prototype)
-  return value
 }
 
 function errorOf({ fields, value, type = 'Error', cause, errors }: ErrorCopy): unknown {

@@ -1,7 +1,7 @@
 /** The entry point of a handler thread. It is published without bundling, so it may import only `copies.ts` and packages. */
-import { deserialize, serialize } from 'node:v8'
+import { serialize } from 'node:v8'
 import workerpool from 'workerpool'
-import { copyAsJson, copyError, type ErrorCopy, lostClassOf, lostClassReason, type ValueCopy } from './copies.ts'
+import { copyAsJson, copyError, type ErrorCopy, lostClassOf, lostClassReason, NUMBER_PROTOTYPE, type ValueCopy, valueOf } from './copies.ts'
 
 /** Values cross threads in the format of `node:v8`. Unlike `postMessage`, it preserves a `Buffer` and does not copy the memory around it. */
 export interface ThreadTask {
@@ -42,7 +42,7 @@ async function run(url: string, { job, results, port, claim }: ThreadTask): Prom
   const report = (progress: unknown): void => post({ kind: 'progress', copy: copyAsJson(progress) })
   post({ kind: 'started' })
   try {
-    const result = await (handler as Handler)(Object.defineProperty(deserialize(job), 'progress', { value: report }), {
+    const result = await (handler as Handler)(Object.defineProperty(valueOf(job, NUMBER_PROTOTYPE), 'progress', { value: report }), {
       signal: controller.signal,
     })
     post(resultEvent(results === undefined ? undefined : result, results === 'json'))
@@ -55,9 +55,10 @@ async function run(url: string, { job, results, port, claim }: ThreadTask): Prom
 
 function resultEvent(value: unknown, isJson: boolean): ThreadEvent {
   try {
-    const lostClass = isJson ? undefined : lostClassOf(value)
+    const numbers: object[] = []
+    const lostClass = isJson ? undefined : lostClassOf(value, numbers)
     if (lostClass !== undefined) return rejection(new Error(lostClassReason('result', lostClass)))
-    return { kind: 'returned', copy: isJson ? copyAsJson(value) : serialize({ value } satisfies ValueCopy) }
+    return { kind: 'returned', copy: isJson ? copyAsJson(value) : serialize({ value, numbers } satisfies ValueCopy) }
   } catch (cause) {
     return rejection(new Error('SERIALIZATION_FAILED: the result cannot be copied from the thread of the handler', { cause }))
   }
