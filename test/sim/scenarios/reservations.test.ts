@@ -269,7 +269,7 @@ describe('a reserved message', () => {
 
   it('is delivered once, without the flag, if the leader crashes', () =>
     playQueue(async (s, f) => {
-      const { session, held, received, stop } = await f.reserve()
+      const { session, held, received } = await f.reserve()
       s.node(HOME).kill()
       await s.cluster.run(session.call((channel) => channel.settle(held.tag, false, 'ack')))
       await s.until('the queue is drained', () => f.state?.progress?.totals.completed === BACKLOG)
