@@ -46,6 +46,13 @@ export function deliverSingly(broker: AmqpBroker, count: number): Promise<Measur
   })
 }
 
+/** The same writes without their deliveries. */
+export function confirmSingly(broker: AmqpBroker, count: number): Promise<Measurement[]> {
+  return measure(broker, 'publish until confirmation', count, false, async (channel) => {
+    for (let at = 0; at < count; at++) await fill(channel, 1)
+  })
+}
+
 async function measure(
   broker: AmqpBroker,
   name: string,

@@ -14,7 +14,7 @@ import { buildPackage, median, ratioResult, type Result } from '../harness.ts'
 import { beginReport, saveReport, show, table, textOfRange } from '../report.ts'
 import { type AmqpBroker, startRabbitMqBroker, startTidemarkBroker } from './amqp-brokers.ts'
 import { celery, declareQuorumQueue, type Measurement, perfTest, temporaryQueues } from './amqp-loads.ts'
-import { deliverSingly, drain, poll } from './amqp-workers.ts'
+import { confirmSingly, deliverSingly, drain, poll } from './amqp-workers.ts'
 import { JavaProgram } from './kafka.ts'
 import { turns } from './peer.ts'
 
@@ -66,6 +66,7 @@ if (parts.includes('workers')) {
     (broker) => drain(broker, 250, 20 * count),
     (broker) => poll(broker, count),
     (broker) => deliverSingly(broker, count),
+    (broker) => confirmSingly(broker, count),
   ]
   results.push(...(await compare(loads, loads.length)))
 }
