@@ -102,7 +102,7 @@ export class Exchanges implements QueueHost {
     for (const queue of this.queues.values()) queue.close(reason)
   }
 
-  #apply(image: MetadataImage, { changedNodes, removedTopics, changedAccess }: MetadataDelta): void {
+  #apply(image: MetadataImage, { changedNodes, removedTopics, changedAccess, changedPartitions }: MetadataDelta): void {
     // The other nodes now remove this node's consumers and temporary queues, and requeue its messages. A snapshot can skip a fencing.
     const own = changedNodes.find(({ nodeId }) => nodeId === this.broker.config.nodeId)
     if (own?.fenced === true || (own?.fencedVersion ?? 0) > this.#applied.version)
@@ -110,6 +110,7 @@ export class Exchanges implements QueueHost {
     // After a demotion for a broken link, the homes requeue this node's messages.
     if (own !== undefined) this.#abandonIfIsolated()
     if (changedAccess.length > 0) for (const session of this.sessions.values()) session.authorize()
+    if (changedPartitions.length > 0) for (const queue of this.queues.values()) queue.reviewLeader()
     const { queues, consumers } = this.#applied.topology
     this.#applied = image
     if (queues !== image.topology.queues) this.start()

@@ -89,7 +89,7 @@ export class Leases {
   }
 
   /** Makes one attempt, unless `isWanted` has become false when its turn comes. Due settlements share the request, and so its commit. */
-  take(max: number, waitMs = 0, isWanted = (): boolean => true, reserve = 0): Promise<Taken[]> {
+  take(max: number, waitMs = 0, isWanted = (): boolean => true, reserve?: number): Promise<Taken[]> {
     return this.#inTurn(async () => {
       if (this.#hasNewLeader) await this.#followLeader()
       if (!isWanted()) return []
@@ -149,8 +149,12 @@ export class Leases {
     this.#replace(worker)
   }
 
-  tick(nowMs: number): void {
+  /** Must be called when the partition may have a new leader. */
+  reviewLeader(): void {
     if (this.#hasNewLeader) void this.#inTurn(() => this.#followLeader())
+  }
+
+  extendDue(nowMs: number): void {
     for (const lease of this.#held) {
       if (lease.extendAtMs > nowMs) continue
       lease.extendAtMs = Number.POSITIVE_INFINITY
@@ -190,7 +194,7 @@ export class Leases {
     })
   }
 
-  async #send(worker: Worker, batch: Batch | undefined, wanted: Partial<MessageWork>, reserve = 0): Promise<LeasedMessage[]> {
+  async #send(worker: Worker, batch: Batch | undefined, wanted: Partial<MessageWork>, reserve?: number): Promise<LeasedMessage[]> {
     const settlements = batch?.entries.map(({ lease: { offset, attempt }, action, reason }) => ({ offset, attempt, action, reason })) ?? []
     try {
       const leased = await this.#work(worker, { ...wanted, settlements }, reserve)
@@ -212,7 +216,7 @@ export class Leases {
   async #followLeader(): Promise<void> {
     if (!this.#hasNewLeader) return
     const worker = this.#worker
-    this.#worker = this.#newWorker()
+    this.#replace(worker)
     await this.#retire(worker, undefined)
   }
 
@@ -220,6 +224,8 @@ export class Leases {
     if (worker !== this.#worker) return
     this.endPoll()
     this.#worker = this.#newWorker()
+    // A new leader counts the messages of an advance lease as reserved, until it gets this report.
+    for (const lease of this.#held) if (lease.worker === worker && lease.mayLinger && !lease.isReserved) void this.settle(lease, 'extend')
   }
 
   /** Repeats the settlements. The retirement replaces the releases, because a repeated release could end a later lease. */
@@ -254,7 +260,7 @@ export class Leases {
     batch?.done.resolve(isStored && isInTime)
   }
 
-  async #work(worker: Worker, request: Partial<MessageWork>, reserve = 0): Promise<LeasedMessage[]> {
+  async #work(worker: Worker, request: Partial<MessageWork>, reserve?: number): Promise<LeasedMessage[]> {
     return this.#signal.aborted ? [] : this.#store.work({ ...NO_WORK, ...request, worker: worker.id }, reserve)
   }
 

@@ -208,9 +208,13 @@ export class LiveQueue implements QueueParts {
     return { count: 0, leased: [] }
   }
 
+  reviewLeader(): void {
+    this.#consumerLeases.reviewLeader()
+  }
+
   tick(nowMs: number): void {
-    this.#leases.tick(nowMs)
-    this.#consumerLeases.tick(nowMs)
+    this.#leases.extendDue(nowMs)
+    this.#consumerLeases.extendDue(nowMs)
     if (this.store instanceof MemoryStore) this.store.expireLeases()
     const { upkeep } = this
     void upkeep?.tick()

@@ -31,6 +31,7 @@ export class Reservation {
   #leases: Lease[] = []
   #timer: Timer | undefined
   #releasing: Promise<unknown> | undefined
+  #requesting: Promise<unknown> | undefined
   /** Changes with each `end`, which also applies to the response of a pending request. */
   #generation = 0
   /** When the last batch arrived (monotonic), and how many of its messages the clients have taken. */
@@ -61,13 +62,29 @@ export class Reservation {
 
   /** Takes messages from memory, or else as `Leases.take` does. */
   async take(max: number, waitMs = 0, isWanted?: () => boolean): Promise<Taken[]> {
-    const { runtime, leases, isAllowed } = this.#parts
+    // A second request would pass over the messages that the first one reserves.
+    while (this.#requesting !== undefined) await this.#requesting
     const reserved = this.takeReserved(max)
     if (reserved.length > 0) return reserved
+    const request = this.#request(max, waitMs, isWanted)
+    this.#requesting = Promise.allSettled([request]).then(() => (this.#requesting = undefined))
+    return request
+  }
+
+  /** Resolves when the unused messages are ready again. Never rejects. */
+  async end(): Promise<void> {
+    this.#generation++
+    this.#takenCount = this.#quickCount = this.#plannedCount = 0
+    this.#report()
+    await this.#releasing
+  }
+
+  async #request(max: number, waitMs: number, isWanted: (() => boolean) | undefined): Promise<Taken[]> {
+    const { runtime, leases, isAllowed } = this.#parts
     // The released messages must precede the others.
     while (this.#releasing !== undefined) await this.#releasing
     const generation = this.#generation
-    const reserve = isAllowed() ? Math.max(0, this.#plannedCount - max) : 0
+    const reserve = isAllowed() ? Math.max(0, this.#plannedCount - max) : undefined
     this.#plannedCount = 0
     const batch = await leases.take(max, waitMs, isWanted, reserve)
     const [wanted, extra] = [batch.filter(({ lease }) => !lease.isReserved), batch.filter(({ lease }) => lease.isReserved)]
@@ -79,14 +96,6 @@ export class Reservation {
     this.#timer ??= runtime.timers.after(RESERVATION_MS, () => this.#report())
     if (generation !== this.#generation) this.#report()
     return wanted.length > 0 ? wanted : this.takeReserved(max)
-  }
-
-  /** Resolves when the unused messages are ready again. Never rejects. */
-  async end(): Promise<void> {
-    this.#generation++
-    this.#takenCount = this.#quickCount = this.#plannedCount = 0
-    this.#report()
-    await this.#releasing
   }
 
   /** Sizes the next batch by the time that the clients have needed for the last one. */

@@ -90,7 +90,7 @@ export class DurableStore implements HomeStore {
     return refusals.map((refusal) => refusal ?? (written.next().value as WrittenRecord).error ?? 'stored')
   }
 
-  async work({ worker, settlements, max, waitMs, endsPoll, retires, received }: MessageWork, reserve = 0): Promise<LeasedMessage[]> {
+  async work({ worker, settlements, max, waitMs, endsPoll, retires, received }: MessageWork, reserve?: number): Promise<LeasedMessage[]> {
     const request = {
       ...requestOf({ ...this.#name, worker }, 0, { ...NO_JOBS, max, leaseMs: LEASE_MS, attemptsMax: UNLIMITED_ATTEMPTS }, waitMs),
       maxBytes: WORK_BYTES_MAX,
@@ -101,11 +101,11 @@ export class DurableStore implements HomeStore {
       })),
       isLeaving: endsPoll,
       retirement: retires ? { received } : undefined,
-      reserve: reserve || undefined,
+      reserve,
     }
     const { jobs, lost } = await routeWork(this.#context, this.#broker, request, 0)
     // The home may have requeued the message because this node is fenced. Its sessions must end before they confirm the acknowledgement.
-    if (lost.some(({ outcome }) => outcome.kind === 'done')) await this.#broker.catchUp.sync()
+    if (lost.some(({ outcome }) => outcome.kind === 'done')) await this.#broker.catchUp.requireSync()
     return jobs.map(({ record, attempt, isReserved, isAhead }) => this.#leased(record, attempt, isReserved, isAhead))
   }
 

@@ -29,7 +29,10 @@ export const WORK_BYTES_MAX: number = 1024 * 1024
 export interface Store {
   /** Returns one result per message. Retries during a failover, without duplicates. Dead letters may use the reserve of a full disk. */
   append(messages: readonly QueuedMessage[], areDeadLetters?: boolean): Promise<AppendResult[]>
-  /** Makes one attempt. Waits for messages only if the request has no settlements. A durable queue may add `reserve` reserved ones. */
+  /**
+   * Makes one attempt. Waits for messages only if the request has no settlements. If `reserve` is set, a durable queue may add that many
+   * reserved messages, and use advance leases.
+   */
   work(request: wire.MessageWork, reserve?: number): Promise<LeasedMessage[]>
   /** Removes the ready messages. */
   purge(): Promise<void>

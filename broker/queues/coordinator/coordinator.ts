@@ -213,7 +213,8 @@ export class QueueCoordinator {
         { ...request, calls, policy, advance },
         { ...limits, leasesMax, partitionCount, nowMs, cutoffOffset, latestLeaderEpoch, mayReserve },
       )
-      if (mayReserve) queue.reservedAtMs = runtime.clock.monotonic()
+      const { offsets = [], isExact = false } = advance?.report ?? {}
+      if (mayReserve || (offsets.length > 0 && !isExact)) queue.reservedAtMs = runtime.clock.monotonic()
       const respond = () => {
         if (result.isDeferred !== true) queue.watch.report(calls, result.results)
         return { live: queue, results: result.results, hasSkippedJobs: result.hasSkippedJobs, isDeferred: result.isDeferred }
@@ -253,7 +254,7 @@ export class QueueCoordinator {
   #allowedAdvance(queue: LiveQueue, { advance }: RoundRequest): RoundRequest['advance'] {
     if (advance?.wanted === undefined) return advance
     const { report, wanted } = advance
-    if (this.reports.isRecalling(queue)) return { report }
+    if (wanted.endOffset === undefined ? this.reports.isRecalling(queue) : !this.reports.allowsReservation(queue)) return { report }
     const endOffset = wanted.endOffset && allNodesSupport(this.#parts.view.image, 'reservations') ? wanted.endOffset : undefined
     return { report, wanted: { ...wanted, endOffset, leaseMs: wanted.leaseMs + LEASE_GRACE_MS } }
   }

@@ -11,7 +11,7 @@ import { openAdvanceLease } from '../state/advance-lease.ts'
 import type { QueueId } from '../state/queue-state.ts'
 import type { LiveQueue } from './live-queue.ts'
 
-/** After this time, a leader that has not reported can no longer use its lease, and the job counts as waiting. Reserved jobs count as running. */
+/** After this time, a leader that has not reported can no longer use its lease, and its jobs count as waiting. So do reserved ones. */
 const RECALL_MS = 10 * ADVANCE_LEASE_MS
 const POLL_MS = 5
 

@@ -126,7 +126,8 @@ function leaseForPoll(id: number, offset: number, waiting: readonly PendingCall[
   if (call === undefined || call.atMs <= nowMs) return undefined
   const { worker, wanted, policy, isOrdered } = call.request
   // Only with `reportsStart` is an expiry excused, so that a job which a failover has left undelivered keeps its attempts.
-  if ((wanted.reportsStart !== true && !call.servesConsumers) || policy !== undefined || isOrdered) return undefined
+  const isAllowed = call.servesConsumers ? wanted.reserve !== undefined : wanted.reportsStart === true
+  if (!isAllowed || policy !== undefined || isOrdered) return undefined
   const isAlone = waiting.every(({ request }) => request.worker === worker || request.wanted.max === 0)
   const endOffset = call.servesConsumers && isAlone ? offset + RANGE_OFFSETS : undefined
   const lease = { id, offset, endOffset, worker, leaseMs: wanted.leaseMs, attemptsMax: wanted.attemptsMax, isVoid: false }

@@ -57,15 +57,17 @@ export function endAdvanceLease(draft: Draft, { advance, leader, scanned }: Roun
   return true
 }
 
-function trackDelivered(draft: Draft, lease: QueueAdvanceLease, offsets: readonly number[], { token }: AdvanceLeaseReport): void {
+function trackDelivered(draft: Draft, lease: QueueAdvanceLease, offsets: readonly number[], { token, isExact }: AdvanceLeaseReport): void {
   const { worker, leaseMs, attemptsMax } = lease
   const options = token ? { token, expiresMs: 0, dropsOverdue: false, hasDependencies: false, duplicateOf: undefined } : undefined
   const jobs = offsets.map((offset) => ({ offset, key: 0, options }))
   admit(draft, { from: lease.offset, upTo: (offsets.at(-1) ?? -1) + 1, jobs }, NO_LIMITS)
+  // Only the node knows which jobs of an inherited range it has received, so they are reserved until it reports on them.
+  const isolation = lease.endOffset !== undefined && isExact !== true ? 'pending' : 'shared'
   for (const offset of offsets) {
     const job = draft.job(offset)
     if (job?.state === 'ready')
-      draft.set(offset, { ...job, state: 'leased', timeMs: draft.nowMs + leaseMs, worker, leaseMs, attempts: 1, attemptsMax })
+      draft.set(offset, { ...job, state: 'leased', timeMs: draft.nowMs + leaseMs, worker, leaseMs, attempts: 1, attemptsMax, isolation })
   }
 }
 

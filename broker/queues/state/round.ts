@@ -47,7 +47,7 @@ export interface LeaseRequest {
    * is delivered.
    */
   readonly reportsStart?: boolean
-  /** How many further jobs may be leased as a reservation: see `isReserved`. */
+  /** How many further jobs may be leased as a reservation: see `isReserved`. A node without it gets no advance leases either. */
   readonly reserve?: number | undefined
 }
 

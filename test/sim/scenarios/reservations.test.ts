@@ -38,10 +38,10 @@ class Fixture {
     return this.coordinator.states().find(({ state }) => state.queueId.partition === 0)?.state
   }
 
-  async declare(): Promise<void> {
+  async declare(table = {}): Promise<void> {
     const { cluster, admin } = this.#s
     this.#publisher = await this.open(COORDINATOR)
-    await cluster.run(this.#publisher.declare(QUEUE.topic).then(() => this.#publisher.bind(QUEUE.topic, QUEUE.topic)))
+    await cluster.run(this.#publisher.declare(QUEUE.topic, table).then(() => this.#publisher.bind(QUEUE.topic, QUEUE.topic)))
     for (const [topic, replicas] of [
       [QUEUE.topic, [HOME, COORDINATOR, FOLLOWER]],
       [QUEUE_STATE_TOPIC, [COORDINATOR, HOME, FOLLOWER]],
@@ -161,6 +161,30 @@ describe('most deliveries need no round', () => {
       expect(rounds.mock.calls.length).toBeLessThan(BACKLOG / 4)
     }))
 })
+
+it('clients that poll at the same time get every message, each in order', () =>
+  playQueue(async (s, f) => {
+    await s.cluster.run(f.publish(64))
+    const sessions = await Array.fromAsync(numbers(0, 8), () => f.open(FOLLOWER))
+    const poll = (session: SimSession): Promise<number[]> =>
+      Array.fromAsync(numbers(0, 8), () =>
+        session.call((channel) => channel.get(QUEUE.topic, true)).then((got) => Number(got && idOf(got))),
+      )
+    const received = await s.cluster.run(Promise.all(sessions.map(poll)))
+    expect(received).toEqual(received.map((own) => own.toSorted((a, b) => a - b)))
+    expect(new Set(received.flat().map(String))).toEqual(new Set(numbers(0, 64)))
+  }))
+
+it('a queue with a length limit gets no advance lease, which each publish would have to recall', () =>
+  play(OPTIONS, async (s) => {
+    const f = new Fixture(s)
+    await f.declare({ 'x-max-length': 100, 'x-overflow': 'reject-publish' })
+    const rounds = vi.spyOn(f.coordinator, 'decide')
+    await f.consume(FOLLOWER)
+    for (const _ of numbers(0, 20)) await s.cluster.run(f.publish(1))
+    expect(rounds.mock.calls.length).toBeGreaterThan(10)
+    expect(rounds.mock.calls.filter(([, , { advance }]) => advance?.wanted !== undefined)).toEqual([])
+  }))
 
 describe('a reserved message', () => {
   it('counts as ready', () =>
@@ -286,6 +310,19 @@ describe('an acknowledgement that waits for others', () => {
       expect(f.state?.job(stop)).toBeUndefined()
     }))
 
+  it('is not confirmed if its message was requeued, because its node has lost the controller', () =>
+    playQueue(async (s, f) => {
+      await s.cluster.run(s.admin.cluster.reassign(QUEUE_STATE_TOPIC, 0, [HOME, COORDINATOR, FOLLOWER]))
+      await s.until('the coordinator has moved', () => s.cluster.leaderOf(QUEUE_STATE_TOPIC)?.nodeId === HOME)
+      const { session, received } = await f.consume(FOLLOWER, () => undefined)
+      await s.cluster.run(f.publish(1))
+      await s.until('the message arrives', () => received.length === 1)
+      s.cut(FOLLOWER, [COORDINATOR])
+      await s.until('the message is requeued', () => f.state?.counts.ready === 1)
+      const confirming = session.call((channel) => (channel.settle(1, false, 'ack'), channel.flush()))
+      await expect(s.cluster.run(confirming)).rejects.toMatchObject({ code: 'CONNECTION_FORCED' })
+    }))
+
   it('is not confirmed if it cannot be stored', () =>
     playQueue(async (s, f) => {
       const { session, received } = await f.consume(FOLLOWER, () => undefined)
@@ -325,6 +362,21 @@ describe('the messages that a crashed leader has delivered but not reported', ()
       await s.advance(45_000)
       expect([other.received, await f.counts()]).toMatchObject([[], { leased: 3, ready: 0 }])
       expect(f.state?.progress?.nextOffset).toBe(count)
+      s.node(HOME).start()
+    }))
+
+  it('leave the others to a purge', () =>
+    playQueue(async (s, f) => {
+      const { session, received, count } = await f.deliverAhead(10)
+      await s.cluster.run(f.publish(5))
+      const metadata = s.holdMetadata(FOLLOWER)
+      s.node(HOME).kill()
+      await s.until('the queue has a new leader', () => s.cluster.stateOf(QUEUE.topic)?.leader === COORDINATOR)
+      s.cluster.time.after(500, () => metadata.release())
+      expect(await s.cluster.run(s.admin.queues.purge(QUEUE))).toMatchObject([{ purged: 5 }])
+      await s.cluster.run(session.call((channel) => channel.settle(count, false, 'ack')))
+      await s.advance(3000)
+      expect(received).toHaveLength(count)
       s.node(HOME).start()
     }))
 
