@@ -583,7 +583,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.WorkRequest.policy": "The worker's filter and limits. Requires `order` to be JOB_ORDER_FROM_POLICY or JOB_ORDER_FROM_CONCURRENCY_POLICY.",
  "tidemark.v1.WorkRequest.reports_results": "True if the worker reports results. From then on, the queue also stores the outcomes of failed jobs.",
  "tidemark.v1.WorkRequest.retirement": "Releases the jobs of `worker` that it has not received, without counting an attempt. Send this after a request for jobs has failed, and lease further jobs under a new id. Requires `max_jobs` to be 0.",
- "tidemark.v1.WorkRequest.reserve": "Only for nodes: how many jobs beyond `max_jobs` may be leased as a reservation.",
+ "tidemark.v1.WorkRequest.reserve": "Only for nodes: how many jobs beyond `max_jobs` may be leased as a reservation. If absent, the node gets no advance lease either.",
  "tidemark.v1.Retirement": "Declares that a worker id accepts no more jobs. It can still settle those that it has received.",
  "tidemark.v1.Retirement.received": "The offsets of the jobs that stay leased; at most 200,000.",
  "tidemark.v1.JobPolicy": "The filter, ordering and limits of a worker.",

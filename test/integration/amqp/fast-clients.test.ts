@@ -23,7 +23,7 @@ async function open(cluster: Deployment, queue: string, backlog = 0): Promise<Co
 }
 
 /** Receives `count` messages one at a time, and holds the last. A redelivered message is listed as a string. */
-async function consume(channel: ConfirmChannel, queue: string, count: number, onMessage = (_: number): void => {}): Promise<unknown[]> {
+async function consume(channel: ConfirmChannel, queue: string, count: number, onMessage?: (number: number) => void): Promise<unknown[]> {
   const received: unknown[] = []
   const { promise, resolve } = Promise.withResolvers<void>()
   await channel.prefetch(1)
@@ -31,7 +31,7 @@ async function consume(channel: ConfirmChannel, queue: string, count: number, on
     const { content, fields } = message as Message
     if (received.push(fields.redelivered ? String(content) : Number(content)) === count) return resolve()
     channel.ack(message as Message)
-    onMessage(Number(content))
+    onMessage?.(Number(content))
   })
   await promise
   return received

@@ -31,7 +31,8 @@ class Fixture {
   }
 
   get coordinator() {
-    return (this.#s.cluster.leaderOf(QUEUE_STATE_TOPIC)?.life?.inside?.broker() as Broker).queues.coordinator
+    const broker = this.#s.cluster.leaderOf(QUEUE_STATE_TOPIC)?.life?.inside?.broker() as Broker
+    return broker.queues.coordinator
   }
 
   get state() {
@@ -59,7 +60,11 @@ class Fixture {
   }
 
   /** The consumer has a prefetch limit of 1 by default, and holds a message unless `outcomeOf` settles it. */
-  async consume(nodeId: number, outcomeOf = (_: number, __: Delivery): Outcome | undefined => 'ack', prefetch = 1): Promise<Client> {
+  async consume(
+    nodeId: number,
+    outcomeOf: (number: number, delivery: Delivery) => Outcome | undefined = () => 'ack',
+    prefetch = 1,
+  ): Promise<Client> {
     const client: Client = { session: await this.open(nodeId), received: [] }
     const receive = (delivery: Delivery): void => {
       client.received.push(idOf(delivery) + (delivery.isRedelivered ? '!' : ''))
@@ -78,7 +83,8 @@ class Fixture {
     const client = await this.consume(FOLLOWER, (number, delivery) => {
       if (stop >= 0 || !isReserved(this.state?.job(number)) || !isReserved(this.state?.job(number + 20))) return 'ack'
       stop = number
-      return void resolve(delivery)
+      resolve(delivery)
+      return undefined
     })
     return { ...client, held: await this.#s.cluster.run(promise), stop }
   }

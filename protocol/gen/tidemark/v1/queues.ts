@@ -120,7 +120,7 @@ export interface WorkRequest {
   retirement?:
     | Retirement
     | undefined;
-  /** Only for nodes: how many jobs beyond `max_jobs` may be leased as a reservation. */
+  /** Only for nodes: how many jobs beyond `max_jobs` may be leased as a reservation. If absent, the node gets no advance lease either. */
   reserve?: number | undefined;
 }
 

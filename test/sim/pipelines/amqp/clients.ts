@@ -117,7 +117,8 @@ export class AmqpClients {
     for (let count = 0; this.phase === 'publishing' && count < 400; await session.sleep(between(this.#chance, 0, 600))) {
       const [batches, size] = this.#chance() < 0.5 ? [1, 120] : [30, between(this.#chance, 1, 2)]
       for (let batch = 0; batch < batches; batch++) {
-        const ids = Array.from({ length: size }, () => `${session.name}:${count++}`)
+        const ids = Array.from({ length: size }, (_, at) => `${session.name}:${count + at}`)
+        count += size
         await Promise.all(ids.map((id) => session.publish('bulk', id).then((result) => this.#model.published('bulk', id, result))))
       }
     }
