@@ -125,7 +125,7 @@ export class Leases {
     return batch.done.promise
   }
 
-  /** Like `settle`, for an acknowledgement that nobody waits for. Whoever starts to wait must call `flush`. */
+  /** Like `settle`, for an acknowledgement that nobody waits for. A caller that starts to wait must call `flush`. */
   acknowledge(lease: Lease): Promise<boolean> {
     if (!lease.mayLinger) return this.settle(lease, 'ack')
     const batch = this.#add(lease, 'ack', undefined)

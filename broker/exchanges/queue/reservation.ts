@@ -1,8 +1,8 @@
 /**
  * Leases messages ahead of the clients that take them quickly, so that a delivery does not wait for a commit.
  *
- * The coordinator treats reserved messages as undecided: whoever must know whether they are ready waits until this node has reported on
- * them. A reservation is therefore short. See "Reservations" in `docs/internals/exchanges.md`.
+ * The coordinator treats reserved messages as undecided: a request that must know whether they are ready waits until this node has
+ * reported on them. A reservation is therefore short. See "Reservations" in `docs/internals/exchanges.md`.
  */
 import { RESERVATION_MS } from '../../queues/exchange-workers.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
@@ -89,11 +89,11 @@ export class Reservation {
     const batch = await leases.take(max, waitMs, isWanted, reserve)
     const [wanted, extra] = [batch.filter(({ lease }) => !lease.isReserved), batch.filter(({ lease }) => lease.isReserved)]
     this.#takenCount += wanted.length
-    if (this.#leases.length === 0) this.#arrivedMs = runtime.clock.monotonic()
+    this.#arrivedMs = runtime.clock.monotonic()
     if (extra.length === 0) return wanted
-    this.#unused.push(...extra)
-    this.#leases.push(...extra.map(({ lease }) => lease))
-    this.#timer ??= runtime.timers.after(RESERVATION_MS, () => this.#report())
+    this.#unused = extra
+    this.#leases = extra.map(({ lease }) => lease)
+    this.#timer = runtime.timers.after(RESERVATION_MS, () => this.#report())
     if (generation !== this.#generation) this.#report()
     return wanted.length > 0 ? wanted : this.takeReserved(max)
   }
