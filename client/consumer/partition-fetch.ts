@@ -53,7 +53,7 @@ export class PartitionFetch {
    * below it.
    */
   deliveredOffset = 0
-  /** The tombstones below this offset had taken effect at the first fetch since the last seek, so they delete nothing that was read. */
+  /** The tombstones below this offset had taken effect at every fetch since the last seek, so they delete nothing that was read. */
   settledBelow: number | undefined
   failureCount = 0
   /** The last fetch error. Only meaningful while `failureCount` is above 0. */
@@ -82,8 +82,10 @@ export class PartitionFetch {
 
   /** Whether compaction has removed a tombstone that was still to be fetched, and whose key may have been read. Call it for each result. */
   hasMissedTombstone(tombstones: TombstoneOffsets | undefined): boolean {
-    this.settledBelow ??= tombstones?.appliedBelow
-    return tombstones !== undefined && tombstones.expiredBelow > Math.max(this.fetchOffset, this.settledBelow ?? 0)
+    if (tombstones === undefined) return false
+    // Replicas compact independently, so a new leader may still have records that the former one had removed.
+    this.settledBelow = Math.min(this.settledBelow ?? Number.POSITIVE_INFINITY, tombstones.appliedBelow)
+    return tombstones.expiredBelow > Math.max(this.fetchOffset, this.settledBelow)
   }
 
   /** Advances the position past `lastOffset`. */

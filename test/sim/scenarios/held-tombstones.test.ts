@@ -84,3 +84,29 @@ it('a consumer without a group fails if a tombstone expires ahead of it, but not
     await expect(s.cluster.run(rest)).rejects.toMatchObject({ code: 'OFFSET_OUT_OF_RANGE', message: expect.stringContaining('tombstone') })
     expect((await s.cluster.run(Array.fromAsync(open()))).map(({ key }) => String(key))).not.toContain('token')
   }))
+
+it('a consumer without a group fails if it reads a deleted key from a new leader, whose tombstone then expires', () =>
+  play(OPTIONS, async (s) => {
+    const { tm, write, compact } = fixtureOf(s)
+    const writeLarge = async (name: string): Promise<void> => {
+      for (let n = 0; n < 4; n++) await write(`${name} ${n}`, 'x'.repeat(300_000))
+    }
+    const [next] = s.followers
+    const resumeCompaction = s.replicaOn(next).log.compactor.limit(0)
+    await writeLarge('before')
+    await write('token', 'valid')
+    await writeLarge('after')
+    await write('token', null)
+    expect(await compact()).toEqual(s.cluster.nodes.map((node) => node !== next))
+    const lagging = tm
+      .consumer(TOPIC, { start: 'earliest', end: 'now', prefetchBytes: '64KiB', fetchBytes: '64KiB' })
+      [Symbol.asyncIterator]()
+    const nextKey = async (): Promise<string> => String((await s.cluster.run(lagging.next())).value?.key)
+    expect(await nextKey()).toBe('before 0')
+    await s.lead(next.nodeId)
+    for (const key of ['before 1', 'before 2', 'before 3', 'token']) expect(await nextKey()).toBe(key)
+    resumeCompaction()
+    expect(await compact()).toEqual([true, true, true])
+    const keys = Array.fromAsync({ [Symbol.asyncIterator]: () => lagging }, ({ key }) => String(key))
+    await expect(s.cluster.run(keys)).rejects.toMatchObject({ code: 'OFFSET_OUT_OF_RANGE', message: expect.stringContaining('tombstone') })
+  }))
