@@ -15,6 +15,7 @@ import type { Partition } from '../partitions/partition.ts'
 import type { RetentionHook } from '../partitions/retention-loop.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { unheldOffset } from '../partitions/unheld-offset.ts'
+import type { QueueSummary } from '../queues/coordinator/queue-summary.ts'
 import { listQueues } from '../queues/list-queues.ts'
 import type { Queues } from '../queues/queues.ts'
 import { loadOffsets } from '../routes/position-store.ts'
@@ -28,6 +29,8 @@ export type RetentionDeps = PartitionServices & RouteServices & { readonly queue
 const LOW_SPACE_SHARE = 0.1
 
 const RETRY_AFTER_MS = 1000
+
+const UNKNOWN_HOLDER: Holder = { kind: 'unknown', offset: 0 }
 
 /** A partition that keeps expired records. */
 export interface Hold {
@@ -118,12 +121,12 @@ export class Retention implements RetentionHook {
     return (await this.#tombstoneHolder(partition))?.offset ?? Number.POSITIVE_INFINITY
   }
 
-  /** A reader without a stored position has seen no key, so it needs no tombstone. */
-  async #tombstoneHolder({ config, topic, topicId, partition }: Partition): Promise<Holder | undefined> {
+  /** A reader without a stored position has seen no key, so it needs no tombstone. The queues are listed unless they are `known`. */
+  async #tombstoneHolder({ config, topic, topicId, partition }: Partition, known?: readonly QueueSummary[]): Promise<Holder | undefined> {
     if (!config.holdsUnfinished || isInternalTopic(topic)) return undefined
     try {
       const [queues, groups] = await Promise.all([
-        listQueues(this.#broker, { topicId }, 0),
+        known ?? listQueues(this.#broker, { topicId }, 0),
         slowestGroups(this.#broker, topicId, partition),
       ])
       const { pushes, routes } = this.#broker.view.image
@@ -135,13 +138,16 @@ export class Retention implements RetentionHook {
       ])
     } catch (error) {
       this.#broker.runtime.log.debug('retention.readers-unknown', { topic, partition, error: TidemarkError.from(error).message })
-      return { kind: 'unknown', offset: 0 }
+      return UNKNOWN_HOLDER
     }
   }
 
   async #reviewTombstones(partition: Partition, before: Hold | undefined): Promise<void> {
     const { overdueBytes, overdueBelow } = partition.log.compactor.overdue
-    const holder = overdueBytes > 0 ? await this.#tombstoneHolder(partition) : undefined
+    if (overdueBytes === 0 || !partition.config.holdsUnfinished || isInternalTopic(partition.topic)) return
+    const queuesAt = await this.#broker.queues.retentionGuard.queues()
+    const queues = queuesAt?.(partition.topicId, partition.partition).filter(({ unstarted }) => unstarted === undefined)
+    const holder = queues === undefined ? UNKNOWN_HOLDER : await this.#tombstoneHolder(partition, queues)
     if (holder !== undefined && holder.offset < overdueBelow) this.#hold(partition, holder, overdueBytes, before)
   }
 
@@ -180,7 +186,7 @@ export class Retention implements RetentionHook {
     const queuesAt = await this.#broker.queues.retentionGuard.queues()
     const { image } = this.#broker.view
     const topic = image.topics.get(partition.topic)
-    if (queuesAt === undefined || topic?.topicId !== partition.topicId) return [{ kind: 'unknown', offset: 0 }]
+    if (queuesAt === undefined || topic?.topicId !== partition.topicId) return [UNKNOWN_HOLDER]
     const routes = [...image.routes.values()].filter(({ source }) => source === topic.name)
     return [
       ...queueHolders(image, { topic, partition: partition.partition }, queuesAt, this.#targets),
