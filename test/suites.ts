@@ -51,8 +51,6 @@ export const ISOLATED = [
   'test/integration/storage/power-cuts.test.ts',
   // These need a process that does not trust the test CA by default. `test/integration/topologies.ts` makes its process trust it.
   'test/integration/tls/*.test.ts',
-  // `visit.ts` registers its hooks when it is loaded.
-  'test/integration/console/*.test.ts',
 ]
 
 /**

@@ -2,7 +2,7 @@
  * A simulated process with its own clock, timers and random source. Every event reaches it through `run`, so it can be paused (like
  * SIGSTOP) or killed. A killed process receives no more events.
  */
-import { type Log, type Random, type Timer, type Timers } from '../../runtime/runtime.ts'
+import type { Clock, Log, Random, Timer, Timers } from '../../runtime/runtime.ts'
 import type { Chance } from '../support/random.ts'
 import type { VirtualTime } from './virtual-time.ts'
 
@@ -17,6 +17,8 @@ export class SimProcess {
   happenings = 0
   /** The requests whose handlers are running, whether or not their clients are still connected. */
   readonly requests: Set<{ readonly name: string; readonly startedMs: number }> = new Set()
+  readonly clock: Clock = { now: () => Math.floor(this.time.nowMs + this.wallOffsetMs), monotonic: () => this.time.nowMs }
+  readonly timers: Timers = this.#createTimers()
   #isAlive = true
   #backlog: (() => void)[] | undefined
   readonly #onDeath = new Set<() => void>()
@@ -75,11 +77,7 @@ export class SimProcess {
     this.#onDeath.add(callback)
   }
 
-  get clock(): { now(): number; monotonic(): number } {
-    return { now: () => Math.floor(this.time.nowMs + this.wallOffsetMs), monotonic: () => this.time.nowMs }
-  }
-
-  get timers(): Timers {
+  #createTimers(): Timers {
     const after = (delayMs: number, run: () => void): Timer => {
       let isCancelled = false
       const timer = this.time.after(delayMs, () =>

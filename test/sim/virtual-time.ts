@@ -15,10 +15,14 @@ interface Entry {
 /** The initial time of the clock: a realistic Unix timestamp, in January 2027. */
 const BEGIN_MS = 1_800_000_000_000
 
+const SWEEP_SIZE_MIN = 256
+
 export class VirtualTime implements Clock, Timers {
   nowMs = BEGIN_MS
-  /** The scheduled events, as a binary min-heap by due time. Cancelled events remain in it, with `run` cleared. */
-  readonly #heap: Entry[] = []
+  /** The scheduled events, as a binary min-heap by due time. Cancelled events remain in it for a while, with `run` cleared. */
+  #heap: Entry[] = []
+  /** The size at which the cancelled events are removed. Most are long timeouts, which would make the heap many times deeper. */
+  #sweepSize = SWEEP_SIZE_MIN
   #order = 0
   #eventCount = 0
 
@@ -67,7 +71,7 @@ export class VirtualTime implements Clock, Timers {
   /** Runs the next event that is due by `untilMs`, and the promise callbacks that it triggers. Returns false if there is no such event. */
   async step(untilMs: number): Promise<boolean> {
     for (;;) {
-      const [next] = this.#heap
+      const next = this.#heap[0]
       if (next === undefined || next.atMs > untilMs) return false
       this.#pop()
       const { run } = next
@@ -89,6 +93,11 @@ export class VirtualTime implements Clock, Timers {
   }
 
   #push(entry: Entry): void {
+    if (this.#heap.length >= this.#sweepSize) {
+      // A sorted array is a valid heap.
+      this.#heap = this.#heap.filter(({ run }) => run !== undefined).sort((a, b) => a.atMs - b.atMs || a.order - b.order)
+      this.#sweepSize = Math.max(SWEEP_SIZE_MIN, 3 * this.#heap.length)
+    }
     const heap = this.#heap
     let at = heap.push(entry) - 1
     while (at > 0) {

@@ -2,34 +2,36 @@
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import type { Browser, BrowserContext, Page } from 'playwright-core'
-import { afterAll, afterEach, beforeAll, expect, type TestContext } from 'vitest'
+import { expect, type TestContext } from 'vitest'
 import { loadNodeConfig } from '../../../broker/config/config.ts'
 import type { NodeConfig } from '../../../broker/config/node-config.ts'
 import type { Issued } from '../../../cli/security/certificate-maker.ts'
 import { openConsole } from '../../../cli/console-files.ts'
 import { openBrowser } from '../../support/browser.ts'
+import { afterEachInEveryFile, afterEveryFile } from '../../support/shared-hooks.ts'
 import { clusterOf, type TestNode } from '../cluster-support.ts'
 
 const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
 
-let browser: Browser | undefined
+/** The browser of the current test file, once a test has needed it. */
+let launched: Promise<Browser | undefined> | undefined
 const contexts: BrowserContext[] = []
 const complaints: string[] = []
-
-beforeAll(async () => {
-  browser = await openBrowser()
-})
 
 export async function closePages(): Promise<void> {
   await Promise.all(contexts.splice(0).map((context) => context.close()))
 }
 
-afterEach(async () => {
+afterEachInEveryFile(async () => {
   await closePages()
   expect(complaints.splice(0)).toEqual([])
 })
 
-afterAll(() => browser?.close())
+afterEveryFile(async () => {
+  const browser = launched
+  launched = undefined
+  await (await browser)?.close()
+})
 
 /** Starts nodes that serve the console. */
 export async function nodesWithConsole(count = 1, settings: Partial<NodeConfig> = {}): Promise<readonly [TestNode, ...TestNode[]]> {
@@ -58,6 +60,7 @@ export async function visit(
   hash = '',
   { colorScheme = 'light', width = 1280, timezoneId = 'UTC', expected, certificate, token }: VisitOptions = {},
 ): Promise<Page> {
+  const browser = await (launched ??= openBrowser())
   if (browser === undefined) return context.skip('needs Chromium or Chrome on the PATH')
   const origin = `${settings.tls === undefined ? 'http' : 'https'}://${address}`
   const visitor = await browser.newContext({
