@@ -18,7 +18,7 @@ const REPORTED_MAX = 256
 export function spaceReportOf({ config, partitions, view }: FewReplicasDeps, spareBytes: number): SpaceReport | undefined {
   const topicIds = new Set(topicsToRaise(view.image).map(({ topicId }) => topicId))
   if (topicIds.size === 0) return undefined
-  const led = [...partitions.open()].filter(({ topicId, metadata }) => topicIds.has(topicId) && metadata.leader === config.nodeId)
+  const led = partitions.open().filter(({ topicId, metadata }) => topicIds.has(topicId) && metadata.leader === config.nodeId)
   const sizeOf = ({ topicId, partition, log }: Partition) => ({ topicId, partition, sizeBytes: log.describe().sizeBytes })
   const copying = led.filter(({ metadata }) => isReassigning(metadata)).map(sizeOf)
   const waiting = led.filter(({ metadata }) => !isReassigning(metadata) && hasFewReplicas(metadata)).map(sizeOf)

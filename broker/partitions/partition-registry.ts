@@ -76,6 +76,8 @@ export class PartitionRegistry {
   readonly #topics = new Map<string, Map<number, Slot>>()
   /** The number of slots in `#topics`. */
   #count = 0
+  /** The result of `open`, until a slot becomes open or ceases to be. */
+  #opened: readonly Partition[] | undefined
   readonly #namesById = new Map<string, string>()
   /** Pending deletions, keyed by directory. A topic that is recreated with the same name waits until the old directory is deleted. */
   readonly #deletions = new Map<string, Promise<void>>()
@@ -190,10 +192,11 @@ export class PartitionRegistry {
   }
 
   /** Like `all`, but unsorted and therefore cheaper. */
-  open(): Partition[] {
-    const partitions: Partition[] = []
-    for (const slots of this.#topics.values()) for (const slot of slots.values()) if (slot.state === 'open') partitions.push(slot.partition)
-    return partitions
+  open(): readonly Partition[] {
+    this.#opened ??= [...this.#topics.values()].flatMap((slots) =>
+      [...slots.values()].flatMap((slot) => (slot.state === 'open' ? slot.partition : [])),
+    )
+    return this.#opened
   }
 
   get count(): number {
@@ -332,6 +335,7 @@ export class PartitionRegistry {
     // The topic may have been deleted, and even recreated, in the meantime.
     if (slots?.get(number) !== opening) return
     slots.set(number, slot)
+    this.#opened = undefined
     if (slot.state === 'open') this.#host.partitionUpdated(slot.partition)
     else if (slot.state === 'failed') this.#host.unreadable({ topic: topic.name, topicId: topic.topicId, partition: number }, slot.error)
   }
@@ -368,6 +372,7 @@ export class PartitionRegistry {
     const slots = this.#topics.get(topic.name)
     if (slots === undefined) return
     this.#topics.delete(topic.name)
+    this.#opened = undefined
     this.#namesById.delete(topic.topicId)
     const reason = new TidemarkError('UNKNOWN_TOPIC_ID', `topic ${topic.name} was deleted`)
     for (const [number, slot] of slots) this.#drop(topic, number, slot, reason)
@@ -376,6 +381,7 @@ export class PartitionRegistry {
   /** Deletes a replica that has been reassigned to another node. */
   #removePartition(topic: TopicMetadata, number: number, slot: Slot, slots: Map<number, Slot>): void {
     slots.delete(number)
+    this.#opened = undefined
     this.#runtime.log.info('replica.removed', { topic: topic.name, partition: number })
     this.#drop(topic, number, slot, new TidemarkError('NOT_LEADER', `${topic.name}-${number} was reassigned to other nodes`))
   }
@@ -401,6 +407,7 @@ export class PartitionRegistry {
     this.#host.closed(partition)
     if (this.peekById(topicId, number) !== partition) return
     this.#topics.get(topic)?.set(number, { state: 'failed', topicId, error, reportedEpoch })
+    this.#opened = undefined
     this.#host.unreadable(partition, error)
   }
 

@@ -130,7 +130,7 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
   get leadership(): Leadership {
     const { isActive, epoch } = this.#leadership
     // `#leadership` is updated only between writes. It can be stale during a slow write, and is never updated after a failed one.
-    if (!isActive || (this.#end === undefined && this.#leads(epoch))) return this.#leadership
+    if (!isActive || (this.#end === undefined && this.#driver.raw.leads(epoch))) return this.#leadership
     return { leaderId: -1, epoch, isActive: false }
   }
 
@@ -251,11 +251,6 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
     this.#firstCampaign?.cancel()
     this.#proposals.rejectAll(new TidemarkError(error.code, error.message, { cause: error.cause, outcome: 'indeterminate' }))
     this.#reads.rejectAll(error)
-  }
-
-  #leads(epoch: number): boolean {
-    const { role, term } = this.status
-    return role === 'leader' && term === epoch
   }
 
   #campaignIfLeaderless(): void {

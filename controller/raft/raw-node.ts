@@ -232,7 +232,8 @@ export class RawNode {
 
   status(): Status {
     const raft = this.#raft
-    const peers = [...raft.progress].map(([id, { match, next, state, isPaused, isRecentlyActive, wasRecentlyActive, isLearner }]) => ({
+    const progress = raft.role === 'leader' ? [...raft.progress] : []
+    const peers = progress.map(([id, { match, next, state, isPaused, isRecentlyActive, wasRecentlyActive, isLearner }]) => ({
       id,
       match,
       next,
@@ -244,14 +245,22 @@ export class RawNode {
     }))
     return {
       id: raft.id,
-      ...raft.hardState,
-      ...this.#softStateNow(),
+      term: raft.term,
+      vote: raft.vote,
+      commit: raft.log.committed,
+      leader: raft.leader,
+      role: raft.role,
       applied: raft.log.applied,
       lastIndex: raft.log.lastIndex,
       confState: raft.members,
       transferee: raft.transferee,
-      peers: raft.role === 'leader' ? peers : [],
+      peers,
     }
+  }
+
+  /** Whether this node is the leader of `term`. Cheaper than `status`. */
+  leads(term: number): boolean {
+    return this.#raft.role === 'leader' && this.#raft.term === term
   }
 
   /** The outstanding `Ready`'s messages from this node to itself. */
