@@ -50,7 +50,7 @@ it('the examples of the documentation compile', () => {
   } finally {
     rmSync(directory, { recursive: true })
   }
-}, 60_000)
+})
 
 it('the email example sends each email once, with a mailer that fails intermittently and rejects one', async () => {
   await using node = await startTidemark()

@@ -101,7 +101,11 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     const body = JSON.stringify(Array.from({ length: 100_000 }, (_, at) => `topic-${at}-value`))
     await page.route('**/CallRegistry', (route) => route.fulfill({ json: { status: 200, body } }))
     await page.getByRole('link', { name: 'Schemas' }).click()
-    await page.getByRole('region', { name: 'Subjects' }).press('End')
+    await page.getByText('100,000 subjects').waitFor()
+    const table = page.getByRole('region', { name: 'Subjects' })
+    // Unlike `press`, this waits until the table has been drawn.
+    await table.hover()
+    await table.press('End')
     await page.getByRole('link', { name: 'topic-99999-value' }).waitFor()
     expect(await page.getByRole('row').count()).toBeLessThan(100)
     await page.getByLabel('Find a subject').fill('-54321-')
