@@ -66,7 +66,7 @@ import { Schedules } from './schedules/schedules.ts'
 import { Registry } from './schemas/registry.ts'
 import { SchemaThreads } from './schemas/threads.ts'
 import { Validator } from './schemas/validation/validator.ts'
-import type { GroupParticipant, QueueParticipant } from './transactions/participants.ts'
+import type { CoordinatedParticipant } from './transactions/participants.ts'
 import { Transactions } from './transactions/transactions.ts'
 import type { MarkerReceiver } from './transactions/write-markers.ts'
 import { Webhooks } from './webhooks/webhooks.ts'
@@ -302,7 +302,8 @@ export class Broker implements PartitionServices {
     return writeDelayed(context, this, topic, records)
   }
 
-  async markerReceiver(participant: GroupParticipant | QueueParticipant): Promise<MarkerReceiver> {
+  async markerReceiver(participant: CoordinatedParticipant): Promise<MarkerReceiver> {
+    if (participant.kind === 'delayed') return this.schedules.markerReceiver(participant)
     return participant.kind === 'group' ? groupReceiver(this, participant) : queueReceiver(this, participant)
   }
 

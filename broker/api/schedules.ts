@@ -4,11 +4,12 @@ import type { Broker } from '../broker.ts'
 import type { MethodTable } from '../records/method.ts'
 import { DELAYED_CANCELLATION, SCHEDULE_CHANGE, SCHEDULE_CREATION } from '../schedules/audit-changes.ts'
 import { cancelDelayedRecords, countDelayedRecords, listDelayedRecords } from '../schedules/operations/delayed-admin.ts'
-import { delayRecords } from '../schedules/operations/delayed-records.ts'
+import { delayRecords, stageDelayedRecords } from '../schedules/operations/delayed-records.ts'
 import { changeSchedule, createSchedule, listSchedules, previewSchedule } from '../schedules/operations/schedules.ts'
 
 export const SCHEDULE_METHODS: MethodTable<Broker, 'Schedules'> = {
   'Schedules/DelayRecords': { permissions: [topic('write')], run: delayRecords },
+  'Schedules/StageDelayedRecords': { permissions: [topic('write')], kind: 'idempotent', run: stageDelayedRecords },
   'Schedules/CreateSchedule': { permissions: [topic('write')], audit: SCHEDULE_CREATION, run: createSchedule },
   'Schedules/ListSchedules': {
     permissions: [topic('describe')],

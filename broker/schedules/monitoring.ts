@@ -18,6 +18,11 @@ export const METRICS: Metrics<ScheduleMonitoringDeps> = [
       read: ({ schedules }) => schedules.counts.waiting,
     },
     {
+      name: 'tidemark_delayed_records_staged',
+      help: 'Delayed records of transactions that have not ended yet',
+      read: ({ schedules }) => schedules.counts.staged,
+    },
+    {
       name: 'tidemark_delayed_records_due',
       help: 'Delayed records that are due but not yet written to their topic',
       read: ({ schedules }) => schedules.counts.due,

@@ -3,8 +3,8 @@
  * in the log. Pure.
  *
  * ```
- * waiting ──takeDue──> due ──beginMove──> in a move ──endMove──> delivered, or due again if the topic rejected it
- *    └──────────────────┴──remove──> cancelled
+ * staged ──release──> waiting ──takeDue──> due ──beginMove──> in a move ──endMove──> delivered, or due again if the topic rejected it
+ *                        └──────────────────┴──remove──> cancelled
  * ```
  */
 import { crc32c } from '../../protocol/records/crc32c.ts'
@@ -44,6 +44,7 @@ export interface PendingEntry extends IndexEntry {
 interface TopicState {
   readonly topicId: string
   readonly slot: number
+  staged: number
   waiting: number
   due: number
   /** When the delay of the topic's most recently appended record began. */
@@ -63,6 +64,12 @@ export class PendingRecords {
   /** The batches that are being delivered (moves), by the offset of their log entry. `#moving` holds the offsets of their records. */
   readonly #moves = new Map<number, Move>()
   readonly #moving = new Set<number>()
+  #stagedCount = 0
+
+  /** The number of records of open transactions. No lookup finds them. */
+  get stagedCount(): number {
+    return this.#stagedCount
+  }
 
   get waitingCount(): number {
     return this.#waiting.size
@@ -113,6 +120,18 @@ export class PendingRecords {
     return { dueMs, offset, tag: topic.slot * KEY_HASHES + hashOf(key), dedupeTag: headers && dedupeTagOf(headers) }
   }
 
+  /** Like `register`, for a record of an open transaction. Pass the entry to `release` when that ends. */
+  stage(record: WaitingSummary, dueMs: number, offset: number): PendingEntry {
+    const entry = this.register(record, dueMs, offset)
+    this.#countStaged(entry, 1)
+    return entry
+  }
+
+  release(entry: PendingEntry): void {
+    this.#countStaged(entry, -1)
+    this.add(entry)
+  }
+
   add(entry: PendingEntry): void {
     this.#waiting.add(entry)
     if (entry.dedupeTag !== undefined) this.deduplicated.add({ ...entry, tag: entry.dedupeTag })
@@ -138,7 +157,7 @@ export class PendingRecords {
     this.deduplicated.remove(entry)
     const topic = this.#topicOf(entry)
     topic[due === undefined ? 'waiting' : 'due']--
-    if (topic.waiting + topic.due > 0) return
+    if (topic.staged + topic.waiting + topic.due > 0) return
     this.#topics.delete(topic.topicId)
     this.#slots[topic.slot] = undefined
   }
@@ -197,6 +216,13 @@ export class PendingRecords {
     return found.sort(comparePositions).slice(0, countMax)
   }
 
+  #countStaged(entry: IndexEntry, change: number): void {
+    const topic = this.#topicOf(entry)
+    topic.waiting -= change
+    topic.staged += change
+    this.#stagedCount += change
+  }
+
   #markDue(entry: IndexEntry): void {
     const topic = this.#topicOf(entry)
     topic.waiting--
@@ -210,7 +236,7 @@ export class PendingRecords {
 
   #addTopic(topicId: string): TopicState {
     const slot = this.#topics.size === this.#slots.length ? this.#slots.length : this.#slots.indexOf(undefined)
-    const topic = { topicId, slot, waiting: 0, due: 0, delayStartMs: 0 }
+    const topic = { topicId, slot, staged: 0, waiting: 0, due: 0, delayStartMs: 0 }
     this.#slots[slot] = topic
     this.#topics.set(topicId, topic)
     return topic

@@ -1,9 +1,10 @@
 /**
- * The record formats of `__scheduled`: delayed ("waiting") records, moves (batches that are being delivered) and schedules. The key of a
- * delayed record or a move contains its own offset, so its tombstone can be written without a key lookup. Pure.
+ * The record formats of `__scheduled`: delayed ("waiting") records, the batches of them that open transactions have staged, moves (batches
+ * that are being delivered) and schedules. All keys but a schedule's contain their own offset, so a tombstone needs no key lookup. Pure.
  *
  * ```
  * waiting   key = uint64 offset, uint64 due (ms since 1970)    value = WaitingRecordValue
+ * staged    key = uint64 offset, byte 1                        value = StagedBatchValue
  * move      key = uint64 offset                                value = MoveValue
  * schedule  key = eight bytes 0xff, name                       value = ScheduleValue
  * tombstone key of the entry to remove                         no value
@@ -13,7 +14,7 @@
 import { isUtf8 } from 'node:buffer'
 import { asBuffer } from '../../protocol/bytes/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { MoveValue, ScheduleValue, WaitingRecordValue } from '../../protocol/gen/tidemark/v1/schedule_records.ts'
+import { MoveValue, ScheduleValue, StagedBatchValue, WaitingRecordValue } from '../../protocol/gen/tidemark/v1/schedule_records.ts'
 import type { Schedule as ScheduleMessage } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { fromRecordMessage, toRecordMessage } from '../../protocol/records/record-message.ts'
 import type { EncodedRecord } from '../coordinator/shard-log.ts'
@@ -23,6 +24,7 @@ import type { WaitingRecord } from './waiting-record.ts'
 
 const MOVE_KEY_BYTES = 8
 const WAITING_KEY_BYTES = 16
+const STAGED_SUFFIX = Buffer.of(1)
 
 /** The prefix of schedule keys. Read as an offset it is impossibly large, so it cannot collide with the other keys. */
 const SCHEDULE_PREFIX = Buffer.alloc(8, 0xff)
@@ -40,6 +42,7 @@ export interface Move {
 export type ScheduledKey =
   | { readonly kind: 'waiting'; readonly offset: number; readonly dueMs: number }
   | { readonly kind: 'move'; readonly offset: number }
+  | { readonly kind: 'staged'; readonly offset: number }
   | { readonly kind: 'schedule'; readonly name: string }
 
 export function encodeWaiting(
@@ -77,6 +80,14 @@ export function moveKey(offset: number): Buffer {
   return key
 }
 
+export function encodeStaged(offset: number, value: StagedBatchValue): EncodedRecord {
+  return { key: stagedKey(offset), value: asBuffer(StagedBatchValue.encode(value).finish()) }
+}
+
+export function stagedKey(offset: number): Buffer {
+  return Buffer.concat([moveKey(offset), STAGED_SUFFIX])
+}
+
 /**
  * Decodes the key of a `__scheduled` record. Like the other decoders in this file, throws `CORRUPT_LOG` for data that no version of
  * tidemark can have written.
@@ -89,6 +100,7 @@ export function decodeKey(key: Buffer | null): ScheduledKey {
   }
   if (key?.length === WAITING_KEY_BYTES) return { kind: 'waiting', offset: numberAt(key, 0), dueMs: numberAt(key, 8) }
   if (key?.length === MOVE_KEY_BYTES) return { kind: 'move', offset: numberAt(key, 0) }
+  if (key?.subarray(MOVE_KEY_BYTES).equals(STAGED_SUFFIX) === true) return { kind: 'staged', offset: numberAt(key, 0) }
   throw corruptEntry(`its key has the invalid length ${key?.length ?? 0}`)
 }
 
@@ -96,6 +108,10 @@ export function decodeWaiting(value: Buffer | null): WaitingRecord {
   const { topicId, partition, delayStartMs, record } = decoded(() => WaitingRecordValue.decode(value ?? Buffer.alloc(0)))
   if (record === undefined) throw corruptEntry('the entry contains no record')
   return { topicId, partition, delayStartMs, ...fromRecordMessage(record) }
+}
+
+export function decodeStaged(value: Buffer): StagedBatchValue {
+  return decoded(() => StagedBatchValue.decode(value))
 }
 
 export function decodeMove(value: Buffer): Move {

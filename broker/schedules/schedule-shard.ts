@@ -13,18 +13,23 @@ import type { NodeServices } from '../membership/services.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { type FoundRecords, RecordReader } from '../queues/leader/record-reader.ts'
 import { WINDOW_BYTES } from '../records/decode-records.ts'
+import type { Marker } from '../transactions/markers.ts'
 import { type DelayStatus, Dispatcher } from './dispatcher.ts'
 import type { Position } from './due-index.ts'
 import type { DueRecord, FirstRecords, MoverHost, PartitionMoverDeps } from './partition-mover.ts'
 import type { PendingEntry, PendingRecords } from './pending-records.ts'
-import { decodeKey, decodeWaiting, encodeMove, encodeWaiting, type Move, moveKey, waitingKey } from './schedule-records.ts'
+import { decodeKey, decodeWaiting, encodeMove, encodeStaged, encodeWaiting, type Move, moveKey, waitingKey } from './schedule-records.ts'
 import { ScheduleReplay } from './schedule-replay.ts'
 import type { ScheduleRunnerDeps } from './schedule-runner.ts'
 import { type RunnerHost, ScheduleRunner } from './schedule-runner.ts'
 import type { WaitingRecord } from './waiting-record.ts'
 import { PENDING_MAX, PENDING_RECORD_BYTES } from './shard-limits.ts'
+import { type StagedBatch, StagedBatches, type StagedBatchesDeps } from './staged-batches.ts'
 
-export type ScheduleShardDeps = Pick<NodeServices, 'readMemory' | 'stateMemory'> & ScheduleRunnerDeps & PartitionMoverDeps
+export type ScheduleShardDeps = Pick<NodeServices, 'readMemory' | 'stateMemory'> &
+  ScheduleRunnerDeps &
+  PartitionMoverDeps &
+  StagedBatchesDeps
 
 /**
  * The maximum number of delayed records per batch in `__scheduled`. Batches are small because reading one record reads its whole batch. The
@@ -42,6 +47,12 @@ export interface TimedRecord extends WaitingRecord {
   readonly dueMs: number
 }
 
+interface ActiveShard {
+  readonly pending: PendingRecords
+  readonly staged: StagedBatches
+  readonly dispatcher: Dispatcher
+}
+
 export class ScheduleShard implements MoverHost, RunnerHost {
   readonly partition: Partition
   readonly leaderEpoch: number
@@ -53,8 +64,8 @@ export class ScheduleShard implements MoverHost, RunnerHost {
   readonly #broker: ScheduleShardDeps
   readonly #onFailure: (error: TidemarkError) => void
   readonly #log: PartitionShardLog
-  /** The index of pending records, and their dispatcher. Undefined while the log is being replayed, and after the shard is closed. */
-  #active: { readonly pending: PendingRecords; readonly dispatcher: Dispatcher } | undefined
+  /** Undefined while the log is being replayed, and after the shard is closed. */
+  #active: ActiveShard | undefined
   readonly #sleepers = new Set<() => void>()
   #closed: TidemarkError | undefined
 
@@ -87,8 +98,13 @@ export class ScheduleShard implements MoverHost, RunnerHost {
     return this.#active?.pending.dueCount ?? 0
   }
 
+  /** The number of records of open transactions. */
+  get stagedCount(): number {
+    return this.#active?.pending.stagedCount ?? 0
+  }
+
   get memoryBytes(): number {
-    return (this.waitingCount + this.dueCount) * PENDING_RECORD_BYTES + this.recurring.memoryBytes
+    return (this.stagedCount + this.waitingCount + this.dueCount) * PENDING_RECORD_BYTES + this.recurring.memoryBytes
   }
 
   /** The earliest due time of the undelivered records. Infinity if there is none. */
@@ -148,11 +164,40 @@ export class ScheduleShard implements MoverHost, RunnerHost {
     return dueTimes
   }
 
+  /** Stores the records of a transaction. Resolves with their due times and the offsets of their batches, when they are committed. */
+  async stage(records: readonly TimedRecord[], owner: Omit<StagedBatch, 'offset' | 'entries'>) {
+    const { pending, staged } = this.#activeShard()
+    this.#checkRoom(records.length, undefined)
+    const ordered = pending.inSendOrder(records, this.nowMs())
+    const batches: number[] = []
+    for (let from = 0; from < records.length; from += BATCH_RECORDS) {
+      const batch = ordered.slice(from, from + BATCH_RECORDS)
+      const offset = this.partition.log.logEndOffset
+      const encoded = batch.map((record, at) => encodeWaiting(offset + 1 + at, record.dueMs, record))
+      this.#log.append([encodeStaged(offset, { ...owner, recordCount: batch.length }), ...encoded])
+      staged.add({ ...owner, offset, entries: batch.map((record, at) => pending.stage(record, record.dueMs, offset + 1 + at)) })
+      batches.push(offset)
+      // Watch each batch, because the shard must be reloaded after a rollback even if a later append throws.
+      this.#committed(this.partition.log.logEndOffset).catch(() => {})
+    }
+    await this.#committed(this.partition.log.logEndOffset)
+    return { dueMs: ordered.map(({ dueMs }) => dueMs), batches }
+  }
+
+  applyMarker(batch: number, marker: Marker): Promise<void> {
+    return this.#activeShard().staged.applyMarker(batch, marker)
+  }
+
+  /** Call this before a lookup; see `StagedBatches.settle`. */
+  settle(topicId: string | undefined): Promise<void> {
+    return this.#activeShard().staged.settle(topicId)
+  }
+
   /** A retry of stored records is not refused, because the refusal would report that they were not stored. */
   #checkRoom(addedCount: number, producer: ProducerStamp | undefined): void {
     const firstBatch = producer && { ...producer, producerId: producer.id, recordCount: Math.min(addedCount, BATCH_RECORDS) }
     if (firstBatch !== undefined && this.partition.log.isDuplicate(firstBatch)) return
-    const count = this.waitingCount + this.dueCount
+    const count = this.stagedCount + this.waitingCount + this.dueCount
     if (count + addedCount > PENDING_MAX) {
       const message = `cannot store more delayed records: ${this.partition.name} is full, with ${count} undelivered records`
       throw new TidemarkError('LIMIT_EXCEEDED', message, { outcome: 'failed' })
@@ -162,8 +207,12 @@ export class ScheduleShard implements MoverHost, RunnerHost {
 
   /** Returns the index of pending records. Throws a retriable error while the log is being replayed, and after the shard is closed. */
   checkActive(): PendingRecords {
+    return this.#activeShard().pending
+  }
+
+  #activeShard(): ActiveShard {
     if (this.#closed !== undefined) throw this.#closed
-    if (this.#active !== undefined) return this.#active.pending
+    if (this.#active !== undefined) return this.#active
     throw new TidemarkError(
       'COORDINATOR_LOAD_IN_PROGRESS',
       'this node is still loading the delayed records and schedules of a partition that it now leads',
@@ -279,6 +328,7 @@ export class ScheduleShard implements MoverHost, RunnerHost {
   close(reason: TidemarkError): void {
     this.#closed ??= reason
     this.#active?.dispatcher.close()
+    this.#active?.staged.close()
     this.recurring.close()
     for (const wake of [...this.#sleepers]) wake()
     this.#active = undefined
@@ -292,9 +342,19 @@ export class ScheduleShard implements MoverHost, RunnerHost {
     )
     await this.#broker.time.whenKnown(this.#broker.runtime.clock.monotonic())
     if (this.isClosed) return
-    const { pending, moves, schedules } = replay.finish()
+    const { pending, staged: inherited, moves, schedules } = replay.finish()
     const dispatcher = new Dispatcher(this.#broker, this, pending, (error) => this.#fail(error))
-    this.#active = { pending, dispatcher }
+    const staged = new StagedBatches(
+      this.#broker,
+      {
+        endOffset: () => this.partition.log.logEndOffset,
+        append: (records) => this.#committed(this.#log.append(records)),
+        released: () => dispatcher.wake(),
+      },
+      pending,
+    )
+    for (const batch of inherited) staged.add(batch)
+    this.#active = { pending, staged, dispatcher }
     this.recurring.start(schedules)
     dispatcher.start(moves)
   }

@@ -9,6 +9,8 @@ import type {
   DelayRecordsRequest,
   DelayRecordsResponse,
   Schedule,
+  StageDelayedRecordsRequest,
+  StageDelayedRecordsResponse,
 } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -21,6 +23,8 @@ import type { NodeServices } from '../membership/services.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { MethodName, RequestOf, ResponseOf, Sent } from '../records/method.ts'
 import { type Caller, type CallOptions, type Router, THIS_NODE } from '../records/router.ts'
+import type { DelayedParticipant } from '../transactions/participants.ts'
+import type { MarkerReceiver } from '../transactions/write-markers.ts'
 import type { DelayStatus } from './dispatcher.ts'
 import type { ScheduleChange } from './recurring.ts'
 import { authorizeChange, redacted } from './schedule-access.ts'
@@ -90,10 +94,11 @@ export class Schedules {
     return this.shards().reduce((sum, { memoryBytes }) => sum + memoryBytes, 0)
   }
 
-  /** The numbers of undelivered records in the partitions that this node leads: not yet due, and due. */
-  get counts(): { readonly waiting: number; readonly due: number } {
+  /** The numbers of undelivered records in the partitions that this node leads: in open transactions, not yet due, and due. */
+  get counts(): { readonly staged: number; readonly waiting: number; readonly due: number } {
     const shards = this.#leadership.shards()
     return {
+      staged: shards.reduce((sum, { stagedCount }) => sum + stagedCount, 0),
       waiting: shards.reduce((sum, { waitingCount }) => sum + waitingCount, 0),
       due: shards.reduce((sum, { dueCount }) => sum + dueCount, 0),
     }
@@ -124,17 +129,45 @@ export class Schedules {
    * Stores delayed records on the leader of their shard, which may be this node. Resolves with their due times once they are committed.
    * `records` are those of the request, with the times that this node has computed. Rejects with `BUSY` while too many are in flight.
    */
-  async store(caller: Caller, request: DelayRecordsRequest, records: readonly TimedRecord[]): Promise<Sent<DelayRecordsResponse>> {
+  store(caller: Caller, request: DelayRecordsRequest, records: readonly TimedRecord[]): Promise<Sent<DelayRecordsResponse>> {
+    return this.#withinBudget(caller, records, () =>
+      this.atShard(caller, this.#shardFor(request.topic), 'Schedules/DelayRecords', withDueTimes(request, records), {
+        permissions: [['write', 'topic', request.topic]],
+        local: async (shard) => ({ dueMs: await this.#storeIn(shard, request, records) }),
+      }),
+    )
+  }
+
+  /** Like `store`, for the records of a transaction. The request must have the topic id. */
+  stage(caller: Caller, request: StageDelayedRecordsRequest, records: readonly TimedRecord[]): Promise<Sent<StageDelayedRecordsResponse>> {
+    const { topic, producerId, epoch } = request
+    const topicId = request.topicId.toString('base64url')
+    return this.#withinBudget(caller, records, () =>
+      this.atShard(caller, this.#shardFor(topic), 'Schedules/StageDelayedRecords', withDueTimes(request, records), {
+        permissions: [['write', 'topic', topic]],
+        local: async (shard) => ({ topicId, ...(await shard.stage(records, { topic, topicId, producerId, epoch })) }),
+      }),
+    )
+  }
+
+  markerReceiver({ topic, offset }: DelayedParticipant): MarkerReceiver {
+    return {
+      locate: async () => {
+        await this.#leadership.ensureTopic()
+        return { topic: SCHEDULED_TOPIC, partition: this.#shardFor(topic) }
+      },
+      end: (marker) => this.#shardOf(this.#shardFor(topic)).applyMarker(offset, marker),
+    }
+  }
+
+  async #withinBudget<Result>(caller: Caller, records: readonly TimedRecord[], write: () => Promise<Result>): Promise<Result> {
     const budget = caller.isForwarded === true ? this.#forwardedBudget : this.#clientBudget
     const bytes = memoryOf(records)
     if (!budget.fits(bytes)) throw budget.refuse(bytes)
     budget.take(bytes)
     try {
       await this.#leadership.ensureTopic()
-      return await this.atShard(caller, this.#shardFor(request.topic), 'Schedules/DelayRecords', withDueTimes(request, records), {
-        permissions: [['write', 'topic', request.topic]],
-        local: async (shard) => ({ dueMs: await this.#storeIn(shard, request, records) }),
-      })
+      return await write()
     } finally {
       budget.release(bytes)
     }
@@ -290,7 +323,7 @@ export class Schedules {
 }
 
 /** Replaces the delays by times, so that the leader does not count them from a later moment. */
-function withDueTimes(request: DelayRecordsRequest, timed: readonly TimedRecord[]): Sent<DelayRecordsRequest> {
+function withDueTimes<Request extends Pick<DelayRecordsRequest, 'records'>>(request: Request, timed: readonly TimedRecord[]): Request {
   const records = timed.map(({ partition, dueMs, delayStartMs }, at) => ({
     record: request.records[at]?.record,
     partition,

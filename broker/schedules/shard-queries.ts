@@ -29,6 +29,7 @@ export interface ShardQuery {
 }
 
 export async function listInShard(shard: ScheduleShard, query: ShardQuery, limit: number): Promise<Sent<ListDelayedRecordsResponse>> {
+  await shard.settle(query.topicId)
   const { positions, nextCursor } = findCandidates(shard, query, limit)
   const page = new PageBuilder(limit)
   for await (const record of readMatching(shard, positions, query.filter.key))
@@ -43,6 +44,7 @@ export async function cancelInShard(
   ids: readonly Position[],
   isDryRun: boolean,
 ): Promise<CancelDelayedRecordsResponse> {
+  await shard.settle(query.topicId)
   const { positions, nextCursor } = ids.length > 0 ? { positions: ids, nextCursor: '' } : await findMatching(shard, query)
   // There must be no `await` between this check and `cancel`, because a record's delivery could start in between.
   const pending = shard.checkActive()
@@ -55,6 +57,7 @@ export async function cancelInShard(
 /** Finds the record of a delayed job among those that are due at the time in its token. */
 export async function findJobInShard(shard: ScheduleShard, request: DelayedJobRequest): Promise<DelayedJobResponse> {
   const { topic, topicId, token, delivers, needsDedupe, duplicates } = request
+  await shard.settle(topicId)
   if (duplicates !== undefined) return { isFound: false, duplicates: await findDuplicates(shard, request, duplicates) }
   const dueMs = timeOfToken(token)
   for (let after: Position | undefined = { dueMs, offset: -1 }; after !== undefined; await shard.pause(0)) {

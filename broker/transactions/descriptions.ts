@@ -33,7 +33,7 @@ export function describeProducer(
   const participants = state === 'empty' ? [] : [...producer.participants.values()]
   const isVisible = (participant: Participant): boolean =>
     (participant.kind === 'group' || access.allows('describe', 'topic', participant.topic)) &&
-    (participant.kind === 'partition' || access.allows('describe', 'group', participant.group))
+    (!('group' in participant) || access.allows('describe', 'group', participant.group))
   return {
     transactionalId: id,
     producerId,

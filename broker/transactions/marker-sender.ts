@@ -7,7 +7,7 @@ import type { TaskSubject } from '../limits/failing-tasks.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { LONG_POLL_GRACE_MS, type Router, type Target, THIS_NODE } from '../records/router.ts'
 import type { Marker } from './markers.ts'
-import { fromParticipantSets, type Participant, toParticipantSets } from './participants.ts'
+import { fromParticipantSets, groupOf, type Participant, toParticipantSets } from './participants.ts'
 import { MARKER_TIMEOUT_MS, type WriteMarkersDeps } from './write-markers.ts'
 
 export type MarkerSenderDeps = WriteMarkersDeps & Pick<PartitionServices, 'catchUp' | 'failingTasks' | 'view'> & { readonly router: Router }
@@ -56,7 +56,7 @@ export class MarkerSender {
   #namesOf(participant: Participant): Pick<TaskSubject, 'topic' | 'group'> {
     return {
       topic: participant.kind === 'group' ? undefined : participant.topic,
-      group: participant.kind === 'partition' ? undefined : participant.group,
+      group: groupOf(participant),
     }
   }
 
@@ -99,11 +99,11 @@ export class MarkerSender {
   /** Drops the participants whose topic was deleted. The controller must confirm that, because this node may not know a new topic yet. */
   async #withoutDeleted(participants: Participant[]): Promise<Participant[]> {
     const { view, catchUp } = this.#broker
-    // The queues of a restorable topic are kept, and still need the outcome.
+    // The queues and delayed records of a restorable topic are kept, and still need the outcome.
     const exists = (one: Participant): boolean =>
       one.kind === 'group' ||
       topicById(view.image, one.topicId) !== undefined ||
-      (one.kind === 'queue' && view.image.restorableTopics.has(one.topicId))
+      (one.kind !== 'partition' && view.image.restorableTopics.has(one.topicId))
     return participants.every(exists) || !(await catchUp.sync()) ? participants : participants.filter(exists)
   }
 }

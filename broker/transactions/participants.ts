@@ -21,7 +21,16 @@ export interface QueueParticipant extends Omit<PartitionParticipant, 'kind'> {
   readonly group: string
 }
 
-export type Participant = PartitionParticipant | GroupParticipant | QueueParticipant
+/** A batch of delayed records for a topic, named by its offset in the topic's partition of `__scheduled`. */
+export interface DelayedParticipant extends Pick<PartitionParticipant, 'topic' | 'topicId'> {
+  readonly kind: 'delayed'
+  readonly offset: number
+}
+
+/** A participant whose pending writes are in the state of a coordinator. */
+export type CoordinatedParticipant = GroupParticipant | QueueParticipant | DelayedParticipant
+
+export type Participant = PartitionParticipant | CoordinatedParticipant
 
 /** Participants by `participantKey`. */
 export interface Participants {
@@ -61,7 +70,8 @@ export function memoryOfParticipants(participants: Participants & { readonly siz
 
 export function participantKey(participant: Participant): string {
   if (participant.kind === 'group') return `group ${participant.group}`
-  return `${participant.topicId} ${participant.partition} ${groupOf(participant)}`
+  if (participant.kind === 'delayed') return `delayed ${participant.topicId} ${participant.offset}`
+  return `${participant.topicId} ${participant.partition} ${groupOf(participant) ?? ''}`
 }
 
 export function participantsOf(participants: Iterable<Participant>): Map<string, Participant> {
@@ -73,24 +83,28 @@ export function toParticipantSets(participants: Iterable<Participant>): Particip
   const sets = new Map<string, ParticipantSet>()
   for (const participant of participants) {
     const { topic, topicId } = participant.kind === 'group' ? { topic: '', topicId: '' } : participant
-    const group = groupOf(participant)
+    const group = groupOf(participant) ?? ''
     const key = `${topicId} ${topic} ${group}`
-    const set = sets.get(key) ?? { group, topic, topicId, partitions: [] }
-    if (participant.kind !== 'group') set.partitions.push(participant.partition)
+    const set = sets.get(key) ?? { group, topic, topicId, partitions: [], delayedBatches: [] }
+    if (participant.kind === 'delayed') set.delayedBatches.push(participant.offset)
+    else if (participant.kind !== 'group') set.partitions.push(participant.partition)
     sets.set(key, set)
   }
   return [...sets.values()]
 }
 
 export function fromParticipantSets(sets: readonly ParticipantSet[]): Participant[] {
-  return sets.flatMap(({ group, topic, topicId, partitions }): Participant[] => {
+  return sets.flatMap(({ group, topic, topicId, partitions, delayedBatches }): Participant[] => {
     if (topic === '') return [{ kind: 'group', group }]
-    return partitions.map((partition) =>
-      group === '' ? { kind: 'partition', topic, topicId, partition } : { kind: 'queue', group, topic, topicId, partition },
-    )
+    if (group !== '') return partitions.map((partition) => ({ kind: 'queue', group, topic, topicId, partition }))
+    return [
+      ...partitions.map((partition) => ({ kind: 'partition', topic, topicId, partition }) as const),
+      ...delayedBatches.map((offset) => ({ kind: 'delayed', topic, topicId, offset }) as const),
+    ]
   })
 }
 
-function groupOf(participant: Participant): string {
-  return participant.kind === 'partition' ? '' : participant.group
+/** The group of a consumer group or a queue. */
+export function groupOf(participant: Participant): string | undefined {
+  return 'group' in participant ? participant.group : undefined
 }

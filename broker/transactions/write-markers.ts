@@ -10,15 +10,9 @@ import type { PartitionServices } from '../partitions/services.ts'
 import { internalTopicError } from '../records/operations/produce.ts'
 import type { Target } from '../records/router.ts'
 import { type Marker, markerToAppend } from './markers.ts'
-import {
-  fromParticipantSets,
-  type GroupParticipant,
-  type Participant,
-  type PartitionParticipant,
-  type QueueParticipant,
-} from './participants.ts'
+import { type CoordinatedParticipant, fromParticipantSets, type Participant, type PartitionParticipant } from './participants.ts'
 
-/** A group or queue as a participant. Those features are higher layers, so they implement this interface. */
+/** A group, a queue or delayed records as a participant. Those features are higher layers, so they implement this interface. */
 export interface MarkerReceiver {
   /** The partition whose leader must receive the marker. */
   locate(): Promise<Target>
@@ -27,7 +21,7 @@ export interface MarkerReceiver {
 }
 
 export interface WriteMarkersDeps extends Pick<PartitionServices, 'checkServing' | 'partitions' | 'runtime'> {
-  markerReceiver(participant: GroupParticipant | QueueParticipant): Promise<MarkerReceiver>
+  markerReceiver(participant: CoordinatedParticipant): Promise<MarkerReceiver>
 }
 
 /** How long to wait for a marker to be committed. The coordinator retries after that. */

@@ -126,6 +126,7 @@ function outcomeText({ lastOutcome, lastCause }: TransactionDescription): string
 
 function participantText({ topic, group, partitions }: TransactionParticipant): string {
   if (topic === undefined) return `group ${group}`
+  if (partitions.length === 0) return `delayed records of ${topic}`
   return `${group === undefined ? 'topic' : `queue ${group} of`} ${topic}:${partitions.join(',')}`
 }
 

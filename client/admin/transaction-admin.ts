@@ -62,7 +62,7 @@ export interface TransactionDescription {
   readonly lastCause: string | undefined
 }
 
-/** Partitions (`topic` only), a consumer group (`group` only), or partitions of a queue (both). */
+/** Partitions or delayed records (`topic` only), a consumer group (`group` only), or partitions of a queue (both). */
 export interface TransactionParticipant {
   readonly topic: string | undefined
   readonly group: string | undefined

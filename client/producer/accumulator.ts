@@ -11,7 +11,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import { untilAborted } from '../../protocol/retry.ts'
-import { DelayedRecords } from './delayed-records.ts'
+import { DelayedRecords, type DelayStaging } from './delayed-records.ts'
 import { PartitionChoice, unknownPartitionError } from './partition-choice.ts'
 import { BatchBuffers } from './batch-buffers.ts'
 import { PartitionQueue, type PlacedRecord, type ProducerBatch } from './partition-queue.ts'
@@ -61,14 +61,14 @@ export class Accumulator {
   readonly #isTransactional: boolean
   readonly #delayed: DelayedRecords
 
-  constructor(client: ClusterClient, settings: ProducerSettings, events: AccumulatorEvents, isTransactional = false) {
-    this.#isTransactional = isTransactional
+  constructor(client: ClusterClient, settings: ProducerSettings, events: AccumulatorEvents, staging?: DelayStaging) {
+    this.#isTransactional = staging !== undefined
     this.#client = client
     this.#settings = settings
     this.#events = events
     this.buffer = new SendBuffer(settings.bufferBytes, settings.maxBlockMs, client.runtime.timers, () => this.backlogError)
     this.#choice = new PartitionChoice(client, (topic, partition) => this.queueAt(topic, partition))
-    this.#delayed = new DelayedRecords(client, settings, {
+    this.#delayed = new DelayedRecords(client, settings, staging, {
       settled: (bytes) => this.buffer.release(bytes),
       lost: (error, topic, recordCount) => events.lost(error, { topic, partition: -1 }, recordCount),
     })

@@ -2,11 +2,12 @@
  * Sends records that have a `delay` or `deliverAt`. The cluster stores them until they are due, so `send` resolves once they are stored.
  *
  * Each topic has one request in flight at a time, and records that arrive meanwhile are batched into the next. A retry carries the same
- * producer id and sequence, so nodes can deduplicate it.
+ * producer id and sequence, so nodes can deduplicate it. A transaction needs neither, because it commits only the acknowledged copy.
  */
 import { DELAYED_RECORDS_MAX, type DueTime } from '../../protocol/records/delays.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { DelayedRecord } from '../../protocol/gen/tidemark/v1/schedules.ts'
+import type { ParticipantSet } from '../../protocol/gen/tidemark/v1/transactions.ts'
 import { sequenceAfter } from '../../protocol/records/batch-header.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { untilAborted } from '../../protocol/retry.ts'
@@ -55,16 +56,25 @@ export interface DelayedRecordsEvents {
   lost(error: TidemarkError, topic: string, recordCount: number): void
 }
 
+/** The transaction that the records belong to. */
+export interface DelayStaging {
+  readonly producer: { readonly producerId: number; readonly epoch: number }
+  /** Called with the batches that the commit must list. An exception fails their records. */
+  staged(set: ParticipantSet): void
+}
+
 export class DelayedRecords {
   readonly #client: ClusterClient
   readonly #settings: ProducerSettings
+  readonly #staging: DelayStaging | undefined
   readonly #events: DelayedRecordsEvents
   readonly #topics = new Map<string, TopicDelays>()
   readonly #closed = new AbortController()
 
-  constructor(client: ClusterClient, settings: ProducerSettings, events: DelayedRecordsEvents) {
+  constructor(client: ClusterClient, settings: ProducerSettings, staging: DelayStaging | undefined, events: DelayedRecordsEvents) {
     this.#client = client
     this.#settings = settings
+    this.#staging = staging
     this.#events = events
   }
 
@@ -163,18 +173,7 @@ export class DelayedRecords {
     const { signal } = this.#closed
     const remainingMs = (): number =>
       Math.max(1, (records[0] as PendingRecord).createdMs + this.#settings.deliveryTimeoutMs - clock.monotonic())
-    topic.producer ??= {
-      id: (await this.#client.call('initProducer', {}, { signal, timeoutMs: remainingMs(), isLookup: true })).producerId,
-      nextSequence: 0,
-    }
-    const { producer } = topic
-    const request = {
-      topic: topic.name,
-      topicId: Buffer.alloc(0),
-      producerId: producer.id,
-      baseSequence: producer.nextSequence,
-      records: records.map(({ message }) => message),
-    }
+    const content = { topic: topic.name, topicId: Buffer.alloc(0), records: records.map(({ message }) => message) }
     const onAttempt = (): void => {
       attempted()
       // Send the remaining delay, because a delay counts from the call of `send`, but the node counts from the arrival of the request.
@@ -186,6 +185,18 @@ export class DelayedRecords {
             ? { $case: 'delayMs', value: Math.max(0, Math.round(due.atMs - clock.now())) }
             : { $case: 'deliverAtMs', value: due.atMs }
     }
+    if (this.#staging !== undefined) {
+      const { producerId, epoch } = this.#staging.producer
+      const control = { signal, timeoutMs: remainingMs(), onAttempt }
+      const staged = await this.#client.call('stageDelayedRecords', { ...content, producerId, epoch }, control)
+      this.#staging.staged({ group: '', topic: topic.name, topicId: staged.topicId, partitions: [], delayedBatches: [...staged.batches] })
+      return staged
+    }
+    const producer = (topic.producer ??= {
+      id: (await this.#client.call('initProducer', {}, { signal, timeoutMs: remainingMs(), isLookup: true })).producerId,
+      nextSequence: 0,
+    })
+    const request = { ...content, producerId: producer.id, baseSequence: producer.nextSequence }
     const response = await this.#client.call('delayRecords', request, { signal, timeoutMs: remainingMs(), onAttempt })
     producer.nextSequence = sequenceAfter(producer.nextSequence, records.length)
     return response

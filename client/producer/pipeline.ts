@@ -5,11 +5,17 @@ import { withinSizeLimit } from '../tracing/record-headers.ts'
 import type { OutgoingRecord } from '../types.ts'
 import { Accumulator, type AccumulatorEvents } from './accumulator.ts'
 import { BlockedSends } from './blocked-sends.ts'
+import type { DelayStaging } from './delayed-records.ts'
 import { type EncodedRecord, isEncoded, withOwnBytes } from './record-encoding.ts'
 import { RecreatedTopics } from './recreated-topics.ts'
 import type { SendGroup } from './send-group.ts'
 import { Sender, type SenderOverrides } from './sender.ts'
 import type { ProducerSettings } from './settings.ts'
+
+export interface PipelineOverrides extends SenderOverrides {
+  /** Set in a transaction. */
+  readonly staging?: DelayStaging
+}
 
 export class Pipeline {
   readonly accumulator: Accumulator
@@ -18,7 +24,7 @@ export class Pipeline {
   readonly sender: Sender
   readonly #client: ClusterClient
 
-  constructor(client: ClusterClient, settings: ProducerSettings, lost: AccumulatorEvents['lost'], overrides: SenderOverrides = {}) {
+  constructor(client: ClusterClient, settings: ProducerSettings, lost: AccumulatorEvents['lost'], overrides: PipelineOverrides = {}) {
     this.#client = client
     this.accumulator = new Accumulator(
       client,
@@ -31,7 +37,7 @@ export class Pipeline {
           this.sender.renewProducerId()
         },
       },
-      overrides.identityOf !== undefined,
+      overrides.staging,
     )
     this.recreated = new RecreatedTopics(client, this.accumulator)
     this.blocked = new BlockedSends(client, this.accumulator, this.recreated, settings)

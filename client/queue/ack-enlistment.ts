@@ -19,7 +19,13 @@ export class AckEnlistment implements Enlistment {
 
   get participant(): ParticipantSet {
     const { group, topic } = this.#queue
-    return { group, topic, topicId: '', partitions: [...new Set(Array.from(this.leases, ({ partition }) => partition))] }
+    return {
+      group,
+      topic,
+      topicId: '',
+      partitions: [...new Set(Array.from(this.leases, ({ partition }) => partition))],
+      delayedBatches: [],
+    }
   }
 
   /** Rejects with `INVALID_RECORD_STATE` if one of the leases has ended. */

@@ -124,9 +124,7 @@ export class JobAdder {
       if (extra.length > 0 || typeof options !== 'object')
         throw new TidemarkError('USAGE', 'add takes a value and options; jobs have no name')
       checkKnown(options, KNOWN, 'add', ALTERNATIVES)
-      const { key, headers, partition, delay, deliverAt } = options
-      if (unwritten !== undefined && (delay ?? deliverAt) !== undefined)
-        throw new TidemarkError('USAGE', 'a job has delay or deliverAt, which a transaction does not support')
+      const { key, headers, partition } = options
       const nowMs = this.#client.runtime.clock.now()
       const given = { key, value, headers, partition } as OutgoingRecord<unknown, unknown>
       const job = checkJobOptions(options, nowMs)

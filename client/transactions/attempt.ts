@@ -184,6 +184,7 @@ export class Attempt {
       this.#pipeline = new Pipeline(client, this.#settings(), this.fail, {
         streams,
         identityOf: ({ topic, partition }) => this.#participants.sequenceOf(topic, partition, producer),
+        staging: { producer, staged: (set) => this.#participants.enlist(set) },
         onBacklogFull: (error) => {
           const nowMs = client.runtime.clock.monotonic()
           this.#backlogDeadlineMs ??= nowMs + BACKLOG_WAIT_MS

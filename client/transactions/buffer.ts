@@ -100,8 +100,6 @@ export class TransactionBuffer implements Transaction {
       checkRecords(ref, records)
       if (options !== undefined) checkKnown(options, {}, 'tx.send', RECORD_FIELD_HINTS)
       const given = isMany(records) ? records : [records]
-      if (given.some(({ delay, deliverAt }) => delay !== undefined || deliverAt !== undefined))
-        throw new TidemarkError('USAGE', `a record for ${ref.name} has delay or deliverAt, which a transaction does not support`)
       const nowMs = this.#client.runtime.clock.now()
       const encoded = withOwnBytes(
         given.map((record) => encodeRecord(this.#client, ref, record, nowMs)),

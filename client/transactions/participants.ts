@@ -20,9 +20,9 @@ export class Participants {
   readonly #enlisted: ParticipantSet[] = []
   #count = 0
 
-  /** Adds a consumer group or the partitions of a queue. Throws `LIMIT_EXCEEDED`. */
+  /** Adds a consumer group, the partitions of a queue, or batches of delayed records. Throws `LIMIT_EXCEEDED`. */
   enlist(set: ParticipantSet): void {
-    this.#reserve(Math.max(1, set.partitions.length))
+    this.#reserve(Math.max(1, set.partitions.length + set.delayedBatches.length))
     this.#enlisted.push(set)
   }
 
@@ -58,13 +58,17 @@ export class Participants {
       topic,
       topicId: (isCommit && topicId && topicIdOf(topicId)) || '',
       partitions: [...(isCommit ? acknowledged : sequences.keys())],
+      delayedBatches: [],
     }))
     return [...written, ...this.#enlisted]
   }
 
   #reserve(count: number): void {
     if (this.#count + count > PARTICIPANTS_MAX)
-      throw new TidemarkError('LIMIT_EXCEEDED', `a transaction can include at most ${PARTICIPANTS_MAX} partitions and groups`)
+      throw new TidemarkError(
+        'LIMIT_EXCEEDED',
+        `a transaction can include at most ${PARTICIPANTS_MAX} partitions, groups and batches of delayed records`,
+      )
     this.#count += count
   }
 }

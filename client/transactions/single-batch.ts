@@ -26,6 +26,7 @@ export class SingleBatchWriter {
 
   /** Resolves with true when the records are acknowledged. Resolves with false if nothing was written, and they need a coordinator. */
   async write(topic: string, records: readonly EncodedRecord[], settings: ProducerSettings, signal: AbortSignal): Promise<boolean> {
+    if (records.some(({ due }) => due !== undefined)) return false
     const pipeline = this.#pipelineFor(settings)
     if (pipeline === undefined) return false
     const group = new SendGroup(records.length, false)

@@ -6,8 +6,8 @@ import type { AddOptions, JobTarget } from '../queue/add-types.ts'
 import type { WrittenTopic } from '../topic.ts'
 import type { Message, OutgoingRecord } from '../types.ts'
 
-/** A record to send in a transaction. It cannot be delayed. */
-export type TransactionRecord<K, V> = Omit<OutgoingRecord<K, V>, 'delay' | 'deliverAt'>
+/** A record to send in a transaction. Its `delay` counts from the call of `send`. */
+export type TransactionRecord<K, V> = OutgoingRecord<K, V>
 
 /**
  * Collects records and acknowledgements, which take effect together or not at all. It is valid until the function that received it
@@ -23,11 +23,7 @@ export interface Transaction {
     records: TransactionRecord<NoInfer<K>, NoInfer<V>> | readonly TransactionRecord<NoInfer<K>, NoInfer<V>>[],
   ): Promise<void>
   /** Adds a job to a queue, and resolves with its id. Later jobs of the transaction can depend on it. It exists once the transaction commits. */
-  add<K, V>(
-    queue: JobTarget<K, V>,
-    value: NoInfer<V> | null,
-    options?: Omit<AddOptions<NoInfer<K>>, 'delay' | 'deliverAt'>,
-  ): Promise<string>
+  add<K, V>(queue: JobTarget<K, V>, value: NoInfer<V> | null, options?: AddOptions<NoInfer<K>>): Promise<string>
   /**
    * Acknowledges a job from a queue, or commits the offset of a message or batch from a consumer group, as part of the transaction. The
    * offset also covers all earlier messages of the partition. The consumer needs `commit: 'manual'`, which is the default of the iterator.

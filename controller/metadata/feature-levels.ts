@@ -37,6 +37,7 @@ const FEATURES = {
   'bounded-cancellations': { level: 9, title: 'a cancellation that keeps newer delayed records' },
   reservations: { level: 9, title: 'reserving messages for AMQP and STOMP clients' },
   'bounded-purges': { level: 9, title: 'a purge that keeps newer jobs' },
+  'staged-delays': { level: 9, title: 'a delay in a transaction' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

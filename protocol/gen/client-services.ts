@@ -96,7 +96,7 @@ export const CLIENT_SERVICES = {
     load: async (): Promise<typeof RoutesService> => (await import('./tidemark/v1/routes.ts')).RoutesService,
   },
   Schedules: {
-    calls: ['delayRecords', 'createSchedule', 'listSchedules', 'changeSchedule', 'previewSchedule', 'countDelayedRecords', 'listDelayedRecords', 'cancelDelayedRecords'],
+    calls: ['delayRecords', 'stageDelayedRecords', 'createSchedule', 'listSchedules', 'changeSchedule', 'previewSchedule', 'countDelayedRecords', 'listDelayedRecords', 'cancelDelayedRecords'],
     streams: [],
     load: async (): Promise<typeof SchedulesService> => (await import('./tidemark/v1/schedules.ts')).SchedulesService,
   },

@@ -184,6 +184,7 @@ export const DEFINITIONS = {
   'Routes/ResumeRoute': RoutesService.resumeRoute,
   'Routes/DeleteRoute': RoutesService.deleteRoute,
   'Schedules/DelayRecords': SchedulesService.delayRecords,
+  'Schedules/StageDelayedRecords': SchedulesService.stageDelayedRecords,
   'Schedules/CreateSchedule': SchedulesService.createSchedule,
   'Schedules/ListSchedules': SchedulesService.listSchedules,
   'Schedules/ChangeSchedule': SchedulesService.changeSchedule,

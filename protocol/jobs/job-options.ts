@@ -87,7 +87,7 @@ export function planJob(
     dueMs = Math.max(dueMs ?? 0, earliestMs)
   }
   const due = dueMs === undefined ? undefined : { atMs: Math.ceil(dueMs), delayMs: undefined }
-  const token = newToken(random, isTransactional ? 'transactional' : due ? 'delayed' : 'immediate', due?.atMs ?? record.timestampMs)
+  const token = newToken(random, due ? 'delayed' : isTransactional ? 'transactional' : 'immediate', due?.atMs ?? record.timestampMs)
   return { token, due, headers: withJobHeaders(record.headers, topic, token, job) }
 }
 

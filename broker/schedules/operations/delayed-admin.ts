@@ -57,7 +57,7 @@ export async function countDelayedRecords(
         { topic, shard },
         {
           permissions,
-          local: (localShard) => ({ topics: countsIn(broker, localShard, topicId) }),
+          local: async (localShard) => ({ topics: await countsIn(broker, localShard, topicId) }),
         },
       ),
     ),
@@ -178,10 +178,11 @@ async function shardsOf(broker: DelayedAdminDeps, onlyShard: number | undefined)
 }
 
 /** Returns the shard's record counts per topic. Omits deleted topics, whose records stay in the shard until they are due. */
-function countsIn({ view }: DelayedAdminDeps, shard: ScheduleShard, onlyTopicId: string | undefined): DelayedRecordCount[] {
+async function countsIn({ view }: DelayedAdminDeps, shard: ScheduleShard, onlyTopicId: string | undefined): Promise<DelayedRecordCount[]> {
+  await shard.settle(onlyTopicId)
   return [...shard.checkActive().counts].flatMap(([topicId, { waiting, due }]) => {
     const topic = view.image.topicNamesById.get(topicId)
-    return topic === undefined || (onlyTopicId ?? topicId) !== topicId ? [] : [{ topic, waiting, due }]
+    return topic === undefined || waiting + due === 0 || (onlyTopicId ?? topicId) !== topicId ? [] : [{ topic, waiting, due }]
   })
 }
 

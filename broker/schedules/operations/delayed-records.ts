@@ -1,19 +1,28 @@
 /** Validates and stores delayed records. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import type { DelayedRecord, DelayRecordsRequest, DelayRecordsResponse } from '../../../protocol/gen/tidemark/v1/schedules.ts'
+import type {
+  DelayedRecord,
+  DelayRecordsRequest,
+  DelayRecordsResponse,
+  StageDelayedRecordsRequest,
+  StageDelayedRecordsResponse,
+} from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import { topicIdOf } from '../../../protocol/naming/ids.ts'
 import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import { DELAY_MAX_MS, DELAYED_RECORDS_MAX, delayTooLongError } from '../../../protocol/records/delays.ts'
 import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
 import { fromRecordMessage } from '../../../protocol/records/record-message.ts'
+import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions/limits.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { AccessServices } from '../../access/services.ts'
-import { invalidRequest } from '../../limits/request-checks.ts'
+import { checkRange, invalidRequest } from '../../limits/request-checks.ts'
+import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { Sent } from '../../records/method.ts'
 import { refusalOf } from '../../records/new-records.ts'
 import { checkSchemas, type SchemaCheckDeps } from '../../records/schema-check.ts'
 import { headersWhenMoved, withoutReservedHeaders } from '../../records/reserved-headers.ts'
+import type { TimedRecord } from '../schedule-shard.ts'
 import type { Schedules } from '../schedules.ts'
 import type { WaitingRecord } from '../waiting-record.ts'
 
@@ -26,11 +35,36 @@ export type DelayedRecordsDeps = Pick<AccessServices, 'catchUp' | 'checkServing'
  * Stores records for later delivery, and resolves with their due times once they are durable. If any record is invalid, rejects and stores
  * none of them.
  */
-export async function delayRecords(
+export function delayRecords(
   context: RequestContext,
   broker: DelayedRecordsDeps,
   request: DelayRecordsRequest,
 ): Promise<Sent<DelayRecordsResponse>> {
+  return storeChecked(context, broker, request, async (topicId, timed) =>
+    timed.length === 0 ? { dueMs: [] } : broker.schedules.store(context, { ...request, topicId }, timed),
+  )
+}
+
+/** Like `delayRecords`, for a transaction. */
+export function stageDelayedRecords(
+  context: RequestContext,
+  broker: DelayedRecordsDeps & Pick<NodeServices, 'controller'>,
+  request: StageDelayedRecordsRequest,
+): Promise<Sent<StageDelayedRecordsResponse>> {
+  return storeChecked(context, broker, request, async (topicId, timed) => {
+    checkRange('epoch', request.epoch, 0, TRANSACTION_EPOCH_MAX)
+    await enableFeature(broker, 'staged-delays', context.signal)
+    return broker.schedules.stage(context, { ...request, topicId }, timed)
+  })
+}
+
+/** Validates the records and computes their due times, passes them to `store`, and counts them towards the caller's quota. */
+async function storeChecked<Response>(
+  context: RequestContext,
+  broker: DelayedRecordsDeps,
+  request: Pick<DelayRecordsRequest, 'topic' | 'topicId' | 'records'>,
+  store: (topicId: Buffer, timed: readonly TimedRecord[]) => Promise<Response>,
+): Promise<Response> {
   broker.checkServing()
   const records = request.records.map(decodeDelayed)
   context.access.check('write', 'topic', request.topic)
@@ -43,9 +77,8 @@ export async function delayRecords(
   const topic = await topicOf(broker, { topic: request.topic, topicId: topicIdOf(request.topicId) })
   if (!context.isForwarded) await checkSchemas(broker, topic, records)
   await broker.time.whenKnown()
-  const { schedules } = broker
   broker.time.checkDecided()
-  const nowMs = schedules.nowMs() + broker.time.lagMaxMs
+  const nowMs = broker.schedules.nowMs() + broker.time.lagMaxMs
   const timed = records.map(({ due, originalDelayMs, ...sent }) => {
     const record = { ...sent, headers: withoutReservedHeaders(sent.headers) }
     const dueMs = due.$case === 'delayMs' ? nowMs + due.value : due.value
@@ -59,8 +92,7 @@ export async function delayRecords(
       )
     return { ...record, topicId: topic.topicId, dueMs, delayStartMs: delayMs === undefined ? undefined : dueMs - delayMs }
   })
-  if (timed.length === 0) return { dueMs: [] }
-  const response = await schedules.store(context, { ...request, topicId: Buffer.from(topic.topicId, 'base64url') }, timed)
+  const response = await store(Buffer.from(topic.topicId, 'base64url'), timed)
   if (!context.isForwarded)
     broker.quotas.count(
       'producer_byte_rate',

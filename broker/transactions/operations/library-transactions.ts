@@ -15,6 +15,7 @@ import { formatDuration } from '../../../protocol/text/units.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { NodeConfig } from '../../config/node-config.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
+import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import type { Caller, Router } from '../../records/router.ts'
 import { checkParticipantCount } from '../decisions.ts'
@@ -22,7 +23,7 @@ import { fromParticipantSets, type Participant } from '../participants.ts'
 import type { Transactions } from '../transactions.ts'
 import { checkParticipants } from './participant-checks.ts'
 
-export type LibraryTransactionsDeps = Pick<PartitionServices, 'catchUp' | 'checkServing' | 'config' | 'runtime' | 'view'> & {
+export type LibraryTransactionsDeps = Pick<PartitionServices, 'catchUp' | 'checkServing' | 'config' | 'controller' | 'runtime' | 'view'> & {
   readonly router: Router
   readonly transactions: Transactions
 }
@@ -79,6 +80,8 @@ export async function endTransaction(
     local: async () => {
       const checked = await checkParticipants(caller.access, broker, requested)
       const participants = checked.filter((one): one is Participant => !TidemarkError.is(one))
+      // A client can list a batch that it has never staged, and the outcome is then the first record in the new format.
+      if (participants.some(({ kind }) => kind === 'delayed')) await enableFeature(broker, 'staged-delays', caller.signal)
       const refusal = checked.find(TidemarkError.is)
       return transactions.coordinator.endLibrary(caller.access.principal, { ...request, participants, refusal })
     },

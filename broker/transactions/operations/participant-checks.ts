@@ -20,7 +20,7 @@ export async function checkParticipants(
   participants: readonly Participant[],
 ): Promise<(Participant | TidemarkError)[]> {
   await broker.catchUp.ensureAll(
-    participants.flatMap((one) => (one.kind === 'group' ? [] : [{ ...one, topicId: one.topicId || undefined }])),
+    participants.flatMap((one) => (one.kind === 'group' ? [] : [{ partition: 0, ...one, topicId: one.topicId || undefined }])),
   )
   return participants.map((participant) => checkParticipant(access, broker, participant))
 }
@@ -36,23 +36,23 @@ export function missingPermission(access: Access, participants: Iterable<Partici
 }
 
 function authorizeParticipant(access: Access, participant: Participant): void {
-  if (participant.kind !== 'partition') access.check('read', 'group', participant.group)
+  if ('group' in participant) access.check('read', 'group', participant.group)
   if (participant.kind !== 'group') access.check(participant.kind === 'queue' ? 'read' : 'write', 'topic', participant.topic)
 }
 
 function checkParticipant(access: Access, { view }: Deps, participant: Participant): Participant | TidemarkError {
   try {
     authorizeParticipant(access, participant)
-    if (participant.kind !== 'partition') validateGroupId(participant.group)
+    if ('group' in participant) validateGroupId(participant.group)
     if (participant.kind === 'group') return participant
-    const { topic, topicId, partition } = participant
+    const { topic, topicId } = participant
     if (isInternalTopic(topic)) throw internalTopicError(topic)
     const metadata = view.image.topics.get(topic)
     if (metadata === undefined) throw invalidRequest(`no topic named ${JSON.stringify(topic.slice(0, 300))}`, 'UNKNOWN_TOPIC')
     if (topicId !== '' && topicId !== metadata.topicId)
       throw invalidRequest(`topic ${topic} was deleted and created again`, 'UNKNOWN_TOPIC_ID')
-    if (metadata.partitions[partition] === undefined)
-      throw invalidRequest(`topic ${topic} has no partition ${partition}`, 'UNKNOWN_PARTITION')
+    if (participant.kind !== 'delayed' && metadata.partitions[participant.partition] === undefined)
+      throw invalidRequest(`topic ${topic} has no partition ${participant.partition}`, 'UNKNOWN_PARTITION')
     return { ...participant, topicId: metadata.topicId }
   } catch (error) {
     return TidemarkError.from(error)

@@ -23,6 +23,7 @@ const CARRY_DATA: ReadonlySet<string> = new Set([
   '/tidemark.v1.Quorum/Send',
   '/tidemark.v1.Redrive/AppendRedriven',
   '/tidemark.v1.Schedules/DelayRecords',
+  '/tidemark.v1.Schedules/StageDelayedRecords',
 ])
 
 /** Calls that need no credentials: authentication, health checks and reflection. */

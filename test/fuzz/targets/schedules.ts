@@ -10,6 +10,7 @@ import { must, type Target } from '../target.ts'
 
 const KINDS = [
   [records.waitingKey({ offset: 7, dueMs: 1_700_000_000_000 }), 'WaitingRecordValue'],
+  [records.stagedKey(6), 'StagedBatchValue'],
   [records.moveKey(8), 'MoveValue'],
   [records.encodeSchedule('orders', undefined).key, 'ScheduleValue'],
 ] as const
@@ -33,6 +34,12 @@ function reencode(entry: records.ScheduledKey, value: Buffer): Buffer {
     must(isDeepStrictEqual(records.decodeMove(again.value as Buffer), move), 'the same move')
     return again.key
   }
+  if (entry.kind === 'staged') {
+    const batch = records.decodeStaged(value)
+    const again = records.encodeStaged(entry.offset, batch)
+    must(isDeepStrictEqual(records.decodeStaged(again.value as Buffer), batch), 'the same staged batch')
+    return again.key
+  }
   must(Number.isSafeInteger(summarizeWaiting(value).delayStartMs ?? 0), 'the start of the delay is an exact integer')
   const record = records.decodeWaiting(value)
   const again = records.encodeWaiting(entry.offset, entry.dueMs, record)
@@ -47,7 +54,7 @@ function reencode(entry: records.ScheduledKey, value: Buffer): Buffer {
 export const scheduleTargets: readonly Target[] = [
   {
     name: 'schedule-record',
-    what: 'delayed records, moves and schedules of __scheduled (ScheduleReplay, summarizeWaiting), with a round trip',
+    what: 'delayed records, staged batches, moves and schedules of __scheduled (ScheduleReplay, summarizeWaiting), with a round trip',
     seeds: (seed) => Array.from({ length: 100 }, (_, at) => sampleRecord(streamOf(seed, `schedule record ${at}`))),
     fresh: sampleRecord,
     run(input) {
@@ -56,8 +63,8 @@ export const scheduleTargets: readonly Target[] = [
       replay.apply(key, value)
       must(reencode(records.decodeKey(key), value).equals(key), 'a tombstone has the key of its record')
       replay.apply(key, null)
-      const { pending, moves, schedules } = replay.finish()
-      must(pending.counts.size + moves.size + schedules.size === 0, 'a tombstone removes its record')
+      const { pending, staged, moves, schedules } = replay.finish()
+      must(pending.counts.size + [...staged].length + moves.size + schedules.size === 0, 'a tombstone removes its record')
     },
   },
 ]

@@ -38,7 +38,8 @@ const READ_ONLY = words(`
 /** Producing, consuming and working on queues are not administration. */
 const DATA_PLANE = words(`
   Cluster/InitProducer, Log/Produce, Log/ProduceStream, Groups/Heartbeat, Groups/CommitOffsets, Queues/Work, Queues/WorkStream,
-  Jobs/PrepareJobs, Schedules/DelayRecords, POST /topics/{topic}/records, POST /queues/{topic}/receive, POST /queues/{topic}/ack,
+  Jobs/PrepareJobs, Schedules/DelayRecords, Schedules/StageDelayedRecords,
+  POST /topics/{topic}/records, POST /queues/{topic}/receive, POST /queues/{topic}/ack,
   POST /queues/{topic}/add, POST /queues/{topic}/retry, POST /queues/{topic}/reject, POST /queues/{topic}/extend, POST /queues/{topic}/progress,
   Produce, InitProducerId, OffsetCommit, JoinGroup, Heartbeat, LeaveGroup, SyncGroup, ConsumerGroupHeartbeat, ShareGroupHeartbeat,
   ShareFetch, ShareAcknowledge, AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit, EndTxn,

@@ -187,6 +187,7 @@ const CALL_CASES: Readonly<Record<string, CallCase>> = {
   'Mirrors/PromoteMirror': { request: () => ({}) },
   'Mirrors/DeleteMirror': { request: () => ({}) },
   'Schedules/DelayRecords': { request: (topic) => ({ topic }) },
+  'Schedules/StageDelayedRecords': { request: (topic) => ({ topic }) },
   'Schedules/CreateSchedule': { request: (topic) => ({ schedule: yearly(topic) }) },
   'Schedules/ListSchedules': {
     request: () => ({}),

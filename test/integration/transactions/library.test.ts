@@ -237,7 +237,7 @@ describe('misuse and cancellation', () => {
   it('fails for an invalid call, even if it is not awaited or its error is caught', async () => {
     const name = await newTopic()
     const rejecting = topic(name, { value: { encode: (text: string) => Promise.reject(new Error(`bad ${text}`)), decode: String } })
-    const delayed = { value: 'later', delay: '1m' }
+    const delayed = { value: 'later', delay: 'soon' }
     for (const [misuse, expected] of [
       [(tx) => void tx.send(rejecting, { value: 'value' }), failed('SERIALIZATION_FAILED', 'bad value')],
       [(tx) => tx.send(name, delayed).catch(() => {}), failed('USAGE', 'delay')],
@@ -382,7 +382,7 @@ describe('coordinator faults', () => {
 describe('enlistments', () => {
   useDeployment(OPEN_NODE)
 
-  const participant = { group: 'group', topic: '', topicId: '', partitions: [] }
+  const participant = { group: 'group', topic: '', topicId: '', partitions: [], delayedBatches: [] }
 
   it('commits several buffers in order, merges their acknowledgements, and aborts if staging fails', async () => {
     const name = await newTopic(1)

@@ -1,6 +1,8 @@
 /** Deliberate bugs (mutants) in schedules and delayed records. */
 import type { Mutant } from './mutant.ts'
 
+const STAGED = 'test/sim/scenarios/staged-delays.test.ts'
+
 export const SCHEDULE_MUTANTS: readonly Mutant[] = [
   {
     id: 'SC01',
@@ -97,5 +99,45 @@ export const SCHEDULE_MUTANTS: readonly Mutant[] = [
     find: "access.allows('read', 'topic', schedule.topic)",
     replace: "access.allows('describe', 'topic', schedule.topic)",
     tests: ['test/broker/schedules/schedule-access.test.ts'],
+  },
+  {
+    id: 'SC13',
+    what: 'an abort leaves the delayed records of its transaction in the log',
+    file: 'broker/schedules/staged-batches.ts',
+    find: '[stagedKey(offset), ...dropped.map(waitingKey)]',
+    replace: '[stagedKey(offset)]',
+    tests: [STAGED],
+  },
+  {
+    id: 'SC14',
+    what: 'a new leader delivers the delayed records of open transactions',
+    file: 'broker/schedules/schedule-replay.ts',
+    find: 'entry.offset <= this.#last.lastOffset',
+    replace: 'false',
+    tests: [STAGED],
+  },
+  {
+    id: 'SC15',
+    what: 'a transaction commits the delayed records of another producer',
+    file: 'broker/schedules/staged-batches.ts',
+    find: "batch?.producerId === marker.producerId ? markerEffect(batch, marker) : 'ignore'",
+    replace: "batch !== undefined ? markerEffect(batch, marker) : 'ignore'",
+    tests: [STAGED],
+  },
+  {
+    id: 'SC16',
+    what: 'a lookup misses a committed delayed record whose marker is late',
+    file: 'broker/schedules/schedule-shard.ts',
+    find: 'this.#activeShard().staged.settle(topicId)',
+    replace: 'Promise.resolve()',
+    tests: [STAGED],
+  },
+  {
+    id: 'SC17',
+    what: 'a deposed leader confirms the marker of delayed records that it lacks',
+    file: 'broker/schedules/staged-batches.ts',
+    find: 'this.#host.append([{ key: stagedKey(this.#host.endOffset()), value: null }])',
+    replace: 'Promise.resolve()',
+    tests: [STAGED],
   },
 ]

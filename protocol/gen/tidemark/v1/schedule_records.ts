@@ -26,6 +26,20 @@ export interface WaitingRecordValue {
 }
 
 /**
+ * The start of a log batch whose delayed records belong to an open transaction. Its key is its own offset followed by the byte 1. Its
+ * tombstone ends the transaction; after an abort, the tombstones of the records follow in the same batch.
+ */
+export interface StagedBatchValue {
+  topic: string;
+  /** 22 characters of URL-safe base64. */
+  topicId: string;
+  producerId: number;
+  epoch: number;
+  /** The number of delayed records that follow. */
+  recordCount: number;
+}
+
+/**
  * A move: a batch of due records that is being written to its target partition. After a failover, the new leader repeats the write, and the
  * target partition deduplicates it by producer id and sequence.
  */
@@ -129,6 +143,96 @@ export const WaitingRecordValue: MessageFns<WaitingRecordValue> = {
             }
 
             message.delayStartMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseStagedBatchValue(): StagedBatchValue {
+  return { topic: "", topicId: "", producerId: 0, epoch: 0, recordCount: 0 };
+}
+
+export const StagedBatchValue: MessageFns<StagedBatchValue> = {
+  encode(message: StagedBatchValue, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topic !== "") {
+      writer.uint32(10).string(message.topic);
+    }
+    if (message.topicId !== "") {
+      writer.uint32(18).string(message.topicId);
+    }
+    if (message.producerId !== 0) {
+      writer.uint32(24).uint64(message.producerId);
+    }
+    if (message.epoch !== 0) {
+      writer.uint32(32).int32(message.epoch);
+    }
+    if (message.recordCount !== 0) {
+      writer.uint32(40).uint32(message.recordCount);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): StagedBatchValue {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseStagedBatchValue();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.producerId = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.epoch = reader.int32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.recordCount = reader.uint32();
             continue;
           }
         }

@@ -50,6 +50,29 @@ export interface DelayRecordsRequest {
   records: DelayedRecord[];
 }
 
+/** Delayed records for one topic, in a transaction. */
+export interface StageDelayedRecordsRequest {
+  topic: string;
+  /** The topic id, 16 bytes. If empty, the topic is identified by name only. */
+  topicId: Buffer;
+  /** The id from InitTransactions. */
+  producerId: number;
+  /** The epoch of the transaction. */
+  epoch: number;
+  /** At most 1000. */
+  records: DelayedRecord[];
+}
+
+/** Returned when the records are durable. */
+export interface StageDelayedRecordsResponse {
+  /** The due time of each record, in milliseconds since 1970. */
+  dueMs: number[];
+  /** The topic id as text, for `ParticipantSet.topic_id`. */
+  topicId: string;
+  /** The batches that hold the records, for `ParticipantSet.delayed_batches`. */
+  batches: number[];
+}
+
 /** A record and its due time. */
 export interface DelayedRecord {
   record:
@@ -361,6 +384,192 @@ export const DelayRecordsRequest: MessageFns<DelayRecordsRequest> = {
 
             message.records.push(DelayedRecord.decode(reader, reader.uint32()));
             continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseStageDelayedRecordsRequest(): StageDelayedRecordsRequest {
+  return { topic: "", topicId: Buffer.alloc(0), producerId: 0, epoch: 0, records: [] };
+}
+
+export const StageDelayedRecordsRequest: MessageFns<StageDelayedRecordsRequest> = {
+  encode(message: StageDelayedRecordsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topic !== "") {
+      writer.uint32(10).string(message.topic);
+    }
+    if (message.topicId.length !== 0) {
+      writer.uint32(18).bytes(message.topicId);
+    }
+    if (message.producerId !== 0) {
+      writer.uint32(24).uint64(message.producerId);
+    }
+    if (message.epoch !== 0) {
+      writer.uint32(32).int32(message.epoch);
+    }
+    for (const v of message.records) {
+      DelayedRecord.encode(v!, writer.uint32(42).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): StageDelayedRecordsRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseStageDelayedRecordsRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topicId = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.producerId = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.epoch = reader.int32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.records.push(DelayedRecord.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseStageDelayedRecordsResponse(): StageDelayedRecordsResponse {
+  return { dueMs: [], topicId: "", batches: [] };
+}
+
+export const StageDelayedRecordsResponse: MessageFns<StageDelayedRecordsResponse> = {
+  encode(message: StageDelayedRecordsResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.dueMs.length !== 0) {
+      writer.uint32(10).fork();
+      for (const v of message.dueMs) {
+        writer.uint64(v);
+      }
+      writer.join();
+    }
+    if (message.topicId !== "") {
+      writer.uint32(18).string(message.topicId);
+    }
+    if (message.batches.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.batches) {
+        writer.uint64(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): StageDelayedRecordsResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseStageDelayedRecordsResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag === 8) {
+              message.dueMs.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 10) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.dueMs.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag === 24) {
+              message.batches.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.batches.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {
@@ -1848,6 +2057,21 @@ export const SchedulesService = {
       Buffer.from(DelayRecordsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DelayRecordsResponse => DelayRecordsResponse.decode(value),
   },
+  /**
+   * Stores delayed records as part of a transaction. They are delivered only if its commit lists their batches. Any retry is safe, because
+   * the batches of a lost response are not listed.
+   */
+  stageDelayedRecords: {
+    path: "/tidemark.v1.Schedules/StageDelayedRecords" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: StageDelayedRecordsRequest): Buffer =>
+      Buffer.from(StageDelayedRecordsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): StageDelayedRecordsRequest => StageDelayedRecordsRequest.decode(value),
+    responseSerialize: (value: StageDelayedRecordsResponse): Buffer =>
+      Buffer.from(StageDelayedRecordsResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): StageDelayedRecordsResponse => StageDelayedRecordsResponse.decode(value),
+  },
   /** Creates a schedule. Succeeds if an identical schedule exists. */
   createSchedule: {
     path: "/tidemark.v1.Schedules/CreateSchedule" as const,
@@ -1936,6 +2160,11 @@ export const SchedulesService = {
 export interface SchedulesServer extends UntypedServiceImplementation {
   /** Stores records until they are due. Responds when they are durable; the cluster then delivers them without further calls. */
   delayRecords: handleUnaryCall<DelayRecordsRequest, DelayRecordsResponse>;
+  /**
+   * Stores delayed records as part of a transaction. They are delivered only if its commit lists their batches. Any retry is safe, because
+   * the batches of a lost response are not listed.
+   */
+  stageDelayedRecords: handleUnaryCall<StageDelayedRecordsRequest, StageDelayedRecordsResponse>;
   /** Creates a schedule. Succeeds if an identical schedule exists. */
   createSchedule: handleUnaryCall<CreateScheduleRequest, CreateScheduleResponse>;
   /** Lists the schedules of all topics that the caller may describe, sorted by name. */

@@ -39,7 +39,10 @@ export interface HeartbeatTransactionRequest {
 export interface HeartbeatTransactionResponse {
 }
 
-/** Participants of a transaction: partitions (`topic` only), a consumer group (`group` only), or partitions of a queue (both). */
+/**
+ * Participants of a transaction: partitions or delayed records (`topic` only), a consumer group (`group` only), or partitions of a queue
+ * (both).
+ */
 export interface ParticipantSet {
   /** The consumer group or the queue's group. Empty for partitions that received records. */
   group: string;
@@ -49,6 +52,8 @@ export interface ParticipantSet {
   topicId: string;
   /** Partitions of `topic`. */
   partitions: number[];
+  /** Batches of delayed records for `topic`, from StageDelayedRecords. Each counts as a participant. */
+  delayedBatches: number[];
 }
 
 /** The outcome that the client wants. */
@@ -296,7 +301,7 @@ export const HeartbeatTransactionResponse: MessageFns<HeartbeatTransactionRespon
 };
 
 function createBaseParticipantSet(): ParticipantSet {
-  return { group: "", topic: "", topicId: "", partitions: [] };
+  return { group: "", topic: "", topicId: "", partitions: [], delayedBatches: [] };
 }
 
 export const ParticipantSet: MessageFns<ParticipantSet> = {
@@ -314,6 +319,13 @@ export const ParticipantSet: MessageFns<ParticipantSet> = {
       writer.uint32(34).fork();
       for (const v of message.partitions) {
         writer.int32(v);
+      }
+      writer.join();
+    }
+    if (message.delayedBatches.length !== 0) {
+      writer.uint32(42).fork();
+      for (const v of message.delayedBatches) {
+        writer.uint64(v);
       }
       writer.join();
     }
@@ -368,6 +380,24 @@ export const ParticipantSet: MessageFns<ParticipantSet> = {
               const end2 = reader.uint32() + reader.pos;
               while (reader.pos < end2) {
                 message.partitions.push(reader.int32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 5: {
+            if (tag === 40) {
+              message.delayedBatches.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 42) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.delayedBatches.push(longToNumber(reader.uint64()));
               }
 
               continue;

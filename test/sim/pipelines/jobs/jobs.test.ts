@@ -6,6 +6,7 @@ import { runJobs } from './run.ts'
 const SEEDS = [1, 2, 3, 5]
 
 const COUNTS_MIN: Counts = {
+  'delayed jobs committed in transactions': 3,
   'dependencies of started jobs': 100,
   'jobs cancelled': 10,
   'jobs completed': 150,

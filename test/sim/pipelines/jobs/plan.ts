@@ -83,7 +83,7 @@ export function jobsPlanOf(seed: number): JobsPlan {
     ...(seed % 4 === 0 && retries() < 0.2 && retryOf(retries)),
   })
   const transaction = (): TransactionPlan => ({
-    jobs: some(6, () => job(false)),
+    jobs: some(6, () => job(seed % 3 === 0)),
     openMs: pick(chance, [0, 0, 100, 1000]),
     isBuffered: chance() < 0.5,
     end: pick(chance, ['commit', 'commit', 'commit', 'commit', 'abort', 'crash'] as const),

@@ -61,6 +61,7 @@ export class Submitter {
     } catch (error) {
       return this.#failed(jobs, error)
     }
+    for (const { plan } of jobs) if (plan.delayMs !== undefined) this.#verdict.count('delayed jobs committed in transactions')
     await Promise.all(jobs.map((job) => this.#follow(job)))
   }
 
