@@ -43,8 +43,8 @@ it('packs the participants of a completed transaction without changing them', ()
   const partitions = { group: '', topic: 'orders', topicId: 'id', partitions: [0, 7], delayedBatches: [] }
   const all = fromParticipantSets([
     partitions,
-    { ...partitions, group: 'workers' },
     { ...partitions, partitions: [], delayedBatches: [0, 2 ** 40] },
+    { ...partitions, group: 'workers' },
     { group: 'readers', topic: '', topicId: '', partitions: [], delayedBatches: [] },
   ])
   const packed = producer('app', 0, { participants: participantsOf(all.slice(1)) }).current?.participants
