@@ -121,7 +121,7 @@ export const COUNT_LIMITS: readonly CountLimit[] = [
     name: 'delayed_records',
     entries: 'delayed records in the fullest partition of __scheduled on this node',
     remedy: 'run `tidemark delayed cancel` for records that are no longer needed',
-    used: ({ schedules }) => maxOf(schedules.shards(), ({ waitingCount, dueCount }) => waitingCount + dueCount),
+    used: ({ schedules }) => maxOf(schedules.shards(), ({ recordCount }) => recordCount),
     max: () => PENDING_MAX,
   },
   {

@@ -40,8 +40,8 @@ export const BATCH_RECORDS = 64
 /** Backoff between attempts to append the tombstones for a delivered batch. */
 const END_BACKOFF_MS = 100
 
-const EARLY_POLL_MS = 20
-const EARLY_WAIT_MS = 5000
+const POLL_MS = 20
+const WAIT_MAX_MS = 5000
 
 export interface TimedRecord extends WaitingRecord {
   readonly dueMs: number
@@ -103,8 +103,13 @@ export class ScheduleShard implements MoverHost, RunnerHost {
     return this.#active?.pending.stagedCount ?? 0
   }
 
+  /** The number of records that count towards the limit. */
+  get recordCount(): number {
+    return this.stagedCount + this.waitingCount + this.dueCount
+  }
+
   get memoryBytes(): number {
-    return (this.stagedCount + this.waitingCount + this.dueCount) * PENDING_RECORD_BYTES + this.recurring.memoryBytes
+    return this.recordCount * PENDING_RECORD_BYTES + this.recurring.memoryBytes
   }
 
   /** The earliest due time of the undelivered records. Infinity if there is none. */
@@ -197,7 +202,7 @@ export class ScheduleShard implements MoverHost, RunnerHost {
   #checkRoom(addedCount: number, producer: ProducerStamp | undefined): void {
     const firstBatch = producer && { ...producer, producerId: producer.id, recordCount: Math.min(addedCount, BATCH_RECORDS) }
     if (firstBatch !== undefined && this.partition.log.isDuplicate(firstBatch)) return
-    const count = this.stagedCount + this.waitingCount + this.dueCount
+    const count = this.recordCount
     if (count + addedCount > PENDING_MAX) {
       const message = `cannot store more delayed records: ${this.partition.name} is full, with ${count} undelivered records`
       throw new TidemarkError('LIMIT_EXCEEDED', message, { outcome: 'failed' })
@@ -248,10 +253,25 @@ export class ScheduleShard implements MoverHost, RunnerHost {
   /** Writes a record to its topic before its due time. Resolves only after that, because another leader would not know of this request. */
   async deliverEarly(record: Position): Promise<void> {
     this.#active?.dispatcher.dispatchEarly(record)
-    for (let waitedMs = 0; this.checkActive().has(record); waitedMs += EARLY_POLL_MS) {
-      if (waitedMs >= EARLY_WAIT_MS)
-        throw new TidemarkError('BUSY', 'the topic has not accepted the delayed record yet; `tidemark cluster health` shows why')
-      await this.pause(EARLY_POLL_MS)
+    const problem = 'the topic has not accepted the delayed record yet; `tidemark cluster health` shows why'
+    await this.#waitWhile(() => this.checkActive().has(record), problem)
+  }
+
+  /**
+   * Returns the offset below which a preview of the topic is final. It waits for the open transactions, whose records would otherwise
+   * appear below that offset later.
+   */
+  async previewEnd(topicId: string): Promise<number> {
+    const { highWatermark } = this.partition
+    const problem = 'an open transaction has delayed records for the topic; `tidemark transaction list` shows it'
+    await this.#waitWhile(() => this.#activeShard().staged.hasBelow(topicId, highWatermark), problem)
+    return highWatermark
+  }
+
+  async #waitWhile(isWaiting: () => boolean, problem: string): Promise<void> {
+    for (let waitedMs = 0; isWaiting(); waitedMs += POLL_MS) {
+      if (waitedMs >= WAIT_MAX_MS) throw new TidemarkError('BUSY', problem)
+      await this.pause(POLL_MS)
     }
   }
 

@@ -7,12 +7,16 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { StagedBatchValue } from '../../protocol/gen/tidemark/v1/schedule_records.ts'
+import { mapConcurrently } from '../../runtime/concurrently.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { EncodedRecord } from '../coordinator/shard-log.ts'
 import { INQUIRE_AFTER_MS, INQUIRY_INTERVAL_MS, type Marker, markerEffect } from '../transactions/markers.ts'
 import type { Transactions } from '../transactions/transactions.ts'
 import type { PendingEntry, PendingRecords } from './pending-records.ts'
 import { stagedKey, waitingKey } from './schedule-records.ts'
+
+/** The coordinator writes all participants for each final answer. The marker usually ends the other batches of a large transaction first. */
+const CONCURRENT_INQUIRIES = 4
 
 export interface StagedBatch extends Omit<StagedBatchValue, 'recordCount'> {
   readonly offset: number
@@ -82,6 +86,10 @@ export class StagedBatches {
     }
   }
 
+  hasBelow(topicId: string, offset: number): boolean {
+    return this.#batches.values().some((batch) => batch.topicId === topicId && batch.offset < offset)
+  }
+
   close(): void {
     this.#timer?.cancel()
     this.#timer = undefined
@@ -103,13 +111,15 @@ export class StagedBatches {
     const transactions = Map.groupBy(batches, ({ producerId, epoch }) => `${producerId} ${epoch}`).values()
     await Promise.all(
       transactions.map(async ([first, ...others]) => {
-        if (first !== undefined && (await this.#resolve(first))) await Promise.all(others.map((batch) => this.#resolve(batch)))
+        if (first !== undefined && (await this.#resolve(first)))
+          await mapConcurrently(others, CONCURRENT_INQUIRIES, (batch) => this.#resolve(batch))
       }),
     )
   }
 
   /** Returns false if the transaction is still open. */
   async #resolve(batch: TrackedBatch): Promise<boolean> {
+    if (!this.#batches.has(batch.offset)) return true
     const { runtime, transactions } = this.#broker
     const { producerId, epoch, topic, topicId, offset, seenAtMs } = batch
     const participant = { kind: 'delayed', topic, topicId, offset } as const

@@ -6,7 +6,7 @@ import type { AddOptions, JobTarget } from '../queue/add-types.ts'
 import type { WrittenTopic } from '../topic.ts'
 import type { Message, OutgoingRecord } from '../types.ts'
 
-/** A record to send in a transaction. Its `delay` counts from the call of `send`. */
+/** A record to send in a transaction. Its `delay` begins between the call of `send` and the commit. */
 export type TransactionRecord<K, V> = OutgoingRecord<K, V>
 
 /**

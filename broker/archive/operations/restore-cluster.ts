@@ -7,6 +7,7 @@
  * 3. the internal topics, adjusted to where the other topics end;
  * 4. users, ACLs, group settings, webhooks, routes, mirrors and exchanges.
  */
+import { levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import { machineCount } from '../../../controller/metadata/machines.ts'
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
@@ -98,6 +99,9 @@ export async function restoreCluster(
   // A node of version 0.4.0 would ignore an ACL for a network.
   if (archived.access.values().some(({ $case, value }) => $case === 'acl' && !matchesAsText(value.host)))
     await enableFeature(broker, 'acl-networks', context.signal)
+  // It could not read the records that transactions have left in `__scheduled`.
+  if (archived.featureLevel >= levelOf('staged-delays') && topics.some(({ name }) => name === SCHEDULED_TOPIC))
+    await enableFeature(broker, 'staged-delays', context.signal)
   if (image.topics.values().every(({ internal }) => internal)) await noteClusterPoint(services, catalog, point, context.signal)
   await skipSchemaIds(restore)
   const { records } = imageToSnapshot(archived)

@@ -127,7 +127,7 @@ export async function cancelDelayedRecords(
         kind: request.dryRun ? 'read' : 'idempotent',
         permissions,
         local: async (localShard) => {
-          const endOffset = endOffsets.get(shard) ?? defaultEndOffset(request, localShard)
+          const endOffset = endOffsets.get(shard) ?? (await defaultEndOffset(request, localShard, topicId))
           const result = await cancelInShard(localShard, { ...query, endOffset }, shardIds, request.dryRun)
           return { ...result, ...(isPreview && { bounds: formatBounds(new Map([[shard, endOffset]])) }) }
         },
@@ -150,8 +150,8 @@ export async function cancelDelayedRecords(
 }
 
 /** Where the selection ends in a shard for which the request has no bound. A confirmed request leaves out what its dry run did not reach. */
-function defaultEndOffset({ dryRun, bounds }: CancelDelayedRecordsRequest, shard: ScheduleShard): number {
-  if (dryRun) return shard.partition.highWatermark
+async function defaultEndOffset({ dryRun, bounds }: CancelDelayedRecordsRequest, shard: ScheduleShard, topicId: string): Promise<number> {
+  if (dryRun) return shard.previewEnd(topicId)
   return bounds === undefined ? Number.POSITIVE_INFINITY : 0
 }
 

@@ -50,7 +50,7 @@ it('packs the participants of a completed transaction without changing them', ()
   const packed = producer('app', 0, { participants: participantsOf(all.slice(1)) }).current?.participants
   expect(packed).toBeInstanceOf(PackedParticipants)
   expect(packed?.values()).toEqual(all.slice(1))
-  expect([...participantsOf(all).keys()].map((key) => packed?.has(key))).toEqual([false, true, true, true, true])
+  expect([...participantsOf(all).keys()].map((key) => packed?.has(key))).toEqual([false, true, true, true, true, true, true])
 })
 
 it('evicts above 60% of the limit, down to 50%', () => {

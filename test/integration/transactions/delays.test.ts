@@ -132,6 +132,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const cluster = await deploy(options)
     await cluster.admin.admin.archive.restoreCluster({ until })
     await cluster.untilInSync()
+    expect(await cluster.admin.admin.describeCluster()).toMatchObject({ featureLevel: 9 })
     expect(textsOf(await Array.fromAsync(cluster.tm.admin.delayed.list('timers')))).toEqual(['committed'])
     await expect.poll(() => stagedCount(cluster)).toBe(0)
   })

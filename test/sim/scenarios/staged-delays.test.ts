@@ -120,6 +120,30 @@ it('finds and cancels a committed record whose marker is late', () =>
     expect(await timers.delivered()).toEqual([])
   }))
 
+it('previews a cancellation only when no open transaction can add records below its bound', () =>
+  withTimers(async (s, timers) => {
+    const producer = await timers.begin()
+    const batch = await timers.stage(producer, 'timer', 3_600_000)
+    const preview = s.admin.delayed.cancel(PARTS, { all: true, dryRun: true })
+    await s.advance(1000)
+    await timers.end(producer, true, [batch])
+    expect(await s.cluster.run(preview)).toMatchObject({ cancelled: 1 })
+  }))
+
+it('inquires about few batches of a large transaction whose marker is late', () =>
+  withTimers(async (s, timers) => {
+    const producer = await timers.begin()
+    const batches: ParticipantSet[] = []
+    for (let count = 0; count < 100; count++) batches.push(await timers.stage(producer, 'timer', 3_600_000))
+    const markers = s.cluster.network.hold(({ path }) => path.endsWith('/WriteMarkers'))
+    await timers.end(producer, true, batches)
+    const counting = s.admin.delayed.count(PARTS)
+    await s.until('inquiries have ended batches', () => timers.stagedCount < 99)
+    expect(timers.stagedCount).toBeGreaterThan(80)
+    markers.release()
+    expect(await s.cluster.run(counting)).toMatchObject({ waiting: 100 })
+  }))
+
 it('does not confirm a marker on a leader that cannot commit', () =>
   withTimers(async (s, timers) => {
     const producer = await timers.begin()
