@@ -132,7 +132,8 @@ export class RequestBody {
       // A small body usually arrives with its headers, and is complete once the parser has returned. It then needs no listeners or timers.
       if (!this.#request.complete) await this.#memory.nextTurn()
       if (this.#request.complete && !this.#request.destroyed && this.#request.readableLength === declared) {
-        this.#pieces.push(this.#request.read())
+        // Without a size, `read` returns only the first buffered chunk.
+        this.#pieces.push(this.#request.read(declared))
         return this.#takeBuffered()
       }
     }

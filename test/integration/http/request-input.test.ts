@@ -37,6 +37,13 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await post(cluster, `${path}?source=shop`, { records, comment: 'ignored' })).toMatchObject({ status: 200 })
   })
 
+  it('reads a small body whole if it spans two TLS records', async () => {
+    const sent = Array.from({ length: 10 }, (_, at) => 'x'.repeat(16_360 + at))
+    for (const value of sent) expect(await post(cluster, path, { value })).toMatchObject({ status: 200 })
+    const stored = cluster.tm.consumer(topic, { start: 'earliest', end: 'now' })
+    expect(await Array.fromAsync(stored, ({ raw }) => raw?.length)).toEqual(sent.map(({ length }) => length))
+  })
+
   it('accepts a page of records from a read as the body of a write', async () => {
     await post(cluster, path, { value: 'a' })
     expect(await post(cluster, path, await page())).toMatchObject({ status: 200 })
