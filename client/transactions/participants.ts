@@ -67,7 +67,7 @@ export class Participants {
     if (this.#count + count > PARTICIPANTS_MAX)
       throw new TidemarkError(
         'LIMIT_EXCEEDED',
-        `a transaction can include at most ${PARTICIPANTS_MAX} partitions, groups and batches of delayed records`,
+        `a transaction can include at most ${PARTICIPANTS_MAX} partitions and groups; a batch of delayed records counts as one`,
       )
     this.#count += count
   }
