@@ -7,7 +7,7 @@
  * 3. the internal topics, adjusted to where the other topics end;
  * 4. users, ACLs, group settings, webhooks, routes, mirrors and exchanges.
  */
-import { levelOf } from '../../../controller/metadata/feature-levels.ts'
+import { type Feature, levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import { machineCount } from '../../../controller/metadata/machines.ts'
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
@@ -96,12 +96,7 @@ export async function restoreCluster(
   // The newest state of the transactions would not match the other topics. Without it, the open ones are aborted.
   const topics = point?.topics() ?? (await catalog.topics()).filter(({ isDeleted, name }) => !isDeleted && name !== TRANSACTION_STATE_TOPIC)
   checkTarget(restore, image, topics)
-  // A node of version 0.4.0 would ignore an ACL for a network.
-  if (archived.access.values().some(({ $case, value }) => $case === 'acl' && !matchesAsText(value.host)))
-    await enableFeature(broker, 'acl-networks', context.signal)
-  // It could not read the records that transactions have left in `__scheduled`.
-  if (archived.featureLevel >= levelOf('staged-delays') && topics.some(({ name }) => name === SCHEDULED_TOPIC))
-    await enableFeature(broker, 'staged-delays', context.signal)
+  for (const feature of featuresOf(archived, topics)) await enableFeature(broker, feature, context.signal)
   if (image.topics.values().every(({ internal }) => internal)) await noteClusterPoint(services, catalog, point, context.signal)
   await skipSchemaIds(restore)
   const { records } = imageToSnapshot(archived)
@@ -144,6 +139,12 @@ export async function restoreCluster(
     pointMs: point?.name.timeMs ?? 0,
     laterOffsets: restored.reduce((sum, { info, laterCount }) => sum + (isInternalTopic(info.name) ? 0 : laterCount), 0),
   }
+}
+
+/** The features of the archived state that a node of version 0.4.0 would ignore or could not read. */
+function* featuresOf({ access, featureLevel }: MetadataImage, topics: readonly { readonly name: string }[]): Generator<Feature> {
+  if (access.values().some(({ $case, value }) => $case === 'acl' && !matchesAsText(value.host))) yield 'acl-networks'
+  if (featureLevel >= levelOf('staged-delays') && topics.some(({ name }) => name === SCHEDULED_TOPIC)) yield 'staged-delays'
 }
 
 async function selectSource(
