@@ -2,7 +2,6 @@
 import { availableParallelism } from 'node:os'
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
-import { COMPUTING_FLAGS } from './test/support/computing.ts'
 import {
   CHAOS,
   E2E,
@@ -62,7 +61,7 @@ export default defineConfig({
       project('chaos', { include: CHAOS, sequence: { groupOrder: 1 } }),
       project('mocking', { include: MOCKING, experimental: { viteModuleRunner: true } }),
       project('searches', { include: SEARCHES, testTimeout: 3_600_000 }),
-      project('simulated', { include: SIMULATED, exclude: EXTENDED, isolate: false, execArgv: COMPUTING_FLAGS }),
+      project('simulated', { include: SIMULATED, exclude: EXTENDED, isolate: false }),
       project('e2e', { include: E2E, exclude: EXTENDED, testTimeout: 900_000, hookTimeout: 900_000 }),
       project('extended', { include: EXTENDED, testTimeout: 900_000, hookTimeout: 900_000 }),
       project('extended-chaos', { include: EXTENDED_CHAOS, testTimeout: 900_000, sequence: { groupOrder: 1 } }),

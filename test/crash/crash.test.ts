@@ -3,7 +3,6 @@ import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { MemoryFiles } from '../../testing/memory-files.ts'
-import { COMPUTING_FLAGS } from '../support/computing.ts'
 import { imagesOf } from './images.ts'
 import { runCrashes } from './run.ts'
 
@@ -19,7 +18,7 @@ describe('a log under load', () => {
       // During a mutation test, preloading this module injects the same bug into the child process.
       const plant = join(import.meta.dirname, '../sim/mutants/inject.ts')
       const args = ['--import', plant, join(import.meta.dirname, 'main.ts'), '--images', String(IMAGES), '--first-failure']
-      const { status, stdout, stderr } = spawnSync(process.execPath, [...COMPUTING_FLAGS, ...args], { encoding: 'utf8' })
+      const { status, stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' })
       console.log(stdout.trim())
       expect(stderr).not.toMatch(/^seed/m)
       expect(status).toBe(0)

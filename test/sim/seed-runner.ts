@@ -1,7 +1,6 @@
 /** The parts that the commands which run many seeds have in common. */
 import { spawn } from 'node:child_process'
 import { registerHooks } from 'node:module'
-import { COMPUTING_FLAGS } from '../support/computing.ts'
 
 export interface SeedRange {
   readonly first: number
@@ -22,7 +21,7 @@ export function runInParallel<Summary>(
 }
 
 async function runInChild<Summary>(script: string, from: number, seeds: number, flags: readonly string[]): Promise<Summary> {
-  const args = [...COMPUTING_FLAGS, script, '--json', '--from', String(from), '--seeds', String(seeds), ...flags]
+  const args = [script, '--json', '--from', String(from), '--seeds', String(seeds), ...flags]
   const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
   let output = ''
   child.stdout.on('data', (text: Buffer) => (output += String(text)))

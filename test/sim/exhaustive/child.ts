@@ -1,7 +1,12 @@
 /** Runs a script of this directory in a child process. The script prints its result as JSON on the last line. */
 import { spawn } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
-import { COMPUTING_FLAGS } from '../../support/computing.ts'
+
+/**
+ * V8 flags for the child process. A search allocates many short-lived states, so a large young generation and single-threaded garbage
+ * collection save a quarter of its CPU time.
+ */
+const V8_FLAGS = ['--min-semi-space-size=64', '--max-semi-space-size=64', '--single-threaded-gc']
 
 export interface ChildResult {
   /** The result of the script, parsed from the last line of its output. */
@@ -12,7 +17,7 @@ export interface ChildResult {
 
 export async function runChild(file: string, args: readonly string[] = []): Promise<ChildResult> {
   const program = fileURLToPath(new URL(file, import.meta.url))
-  const child = spawn(process.execPath, [...COMPUTING_FLAGS, program, ...args], { stdio: ['ignore', 'pipe', 'pipe'] })
+  const child = spawn(process.execPath, [...V8_FLAGS, program, ...args], { stdio: ['ignore', 'pipe', 'pipe'] })
   let output = ''
   let errors = ''
   child.stdout.setEncoding('utf8').on('data', (text: string) => (output += text))
