@@ -10,7 +10,7 @@ import type { StagedBatchValue } from '../../protocol/gen/tidemark/v1/schedule_r
 import { mapConcurrently } from '../../runtime/concurrently.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { EncodedRecord } from '../coordinator/shard-log.ts'
-import { INQUIRE_AFTER_MS, INQUIRY_INTERVAL_MS, type Marker, markerEffect } from '../transactions/markers.ts'
+import { INQUIRE_AFTER_MS, INQUIRY_INTERVAL_MS, type Marker, ownMarkerEffect } from '../transactions/markers.ts'
 import type { Transactions } from '../transactions/transactions.ts'
 import type { PendingEntry, PendingRecords } from './pending-records.ts'
 import { stagedKey, waitingKey } from './schedule-records.ts'
@@ -67,7 +67,7 @@ export class StagedBatches {
   /** Resolves when the marker's result is committed. */
   applyMarker(offset: number, marker: Marker): Promise<void> {
     const batch = this.#batches.get(offset)
-    const effect = batch?.producerId === marker.producerId ? markerEffect(batch, marker) : 'ignore'
+    const effect = batch === undefined ? 'ignore' : ownMarkerEffect(batch, marker)
     if (batch !== undefined && effect !== 'ignore') return this.#end(batch, effect)
     // A deposed leader may lack the batch, and cannot commit this tombstone, which removes nothing.
     return this.#host.append([{ key: stagedKey(this.#host.endOffset()), value: null }])
@@ -126,8 +126,7 @@ export class StagedBatches {
     const ageMs = Math.round(runtime.clock.monotonic() - seenAtMs)
     const { pending, marker } = await transactions.inquire({ producerId, epoch, participant, ageMs, abandoned: false })
     if (pending) return false
-    const isCommitted = marker?.producerId === producerId && markerEffect(batch, marker) === 'commit'
-    if (this.#batches.has(offset)) await this.#end(batch, isCommitted ? 'commit' : 'abort')
+    if (this.#batches.has(offset)) await this.#end(batch, ownMarkerEffect(batch, marker) === 'commit' ? 'commit' : 'abort')
     return true
   }
 

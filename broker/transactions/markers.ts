@@ -54,6 +54,11 @@ export function markerEffect(
   return marker.committed ? 'commit' : 'abort'
 }
 
+/** Like `markerEffect`, where the marker may be missing or belong to another producer. */
+export function ownMarkerEffect(pending: ProducerEpoch, marker: Marker | undefined): ReturnType<typeof markerEffect> {
+  return marker?.producerId === pending.producerId ? markerEffect(pending, marker) : 'ignore'
+}
+
 /**
  * Returns the control batch that a partition must append for `marker`, or undefined if it has done so before. The batch is needed even
  * without an open transaction, because it fences writes that are still on their way.

@@ -11,7 +11,7 @@ import {
   INQUIRY_INTERVAL_MS,
   type Inquiry,
   type Marker,
-  markerEffect,
+  ownMarkerEffect,
   type Resolution,
 } from '../../transactions/markers.ts'
 import { refusedSettlements, type WorkerResult } from '../state/decide-round.ts'
@@ -51,7 +51,7 @@ export class QueueTransactions {
 
   /** Resolves when the marker's result is committed. Writes a record even if the queue has nothing of that transaction. */
   applyMarker(shard: QueueShard, key: string, marker: Marker): Promise<void> {
-    return this.#end(shard, key, (acks) => (acks.producerId === marker.producerId ? markerEffect(acks, marker) : 'ignore'))
+    return this.#end(shard, key, (acks) => ownMarkerEffect(acks, marker))
   }
 
   /** Schedules an immediate inquiry about each transaction that a newly loaded shard has inherited. */
@@ -101,7 +101,7 @@ export class QueueTransactions {
       const participant = { kind: 'queue', topic, ...queueId } as const
       const { pending, marker } = await inquire({ producerId, epoch, participant, ageMs, abandoned: false })
       if (pending) return
-      const effect = marker?.producerId === producerId && markerEffect(acks, marker) === 'commit' ? 'commit' : 'abort'
+      const effect = ownMarkerEffect(acks, marker) === 'commit' ? 'commit' : 'abort'
       await this.#end(shard, key, (open) => (open === acks ? effect : 'ignore'))
     } catch (error) {
       runtime.log.debug('transaction.unresolved', { topic, ...queueId, producerId, error: TidemarkError.from(error).message })

@@ -119,9 +119,9 @@ export const SCHEDULE_MUTANTS: readonly Mutant[] = [
   {
     id: 'SC15',
     what: 'a transaction commits the delayed records of another producer',
-    file: 'broker/schedules/staged-batches.ts',
-    find: "batch?.producerId === marker.producerId ? markerEffect(batch, marker) : 'ignore'",
-    replace: "batch !== undefined ? markerEffect(batch, marker) : 'ignore'",
+    file: 'broker/transactions/markers.ts',
+    find: 'marker?.producerId === pending.producerId',
+    replace: 'marker !== undefined',
     tests: [STAGED],
   },
   {
