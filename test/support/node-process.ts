@@ -1,5 +1,4 @@
 /** A node in a child process, for scripts and tests that stop and kill it. */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { reservePorts } from './ports.ts'
 import { StartedProcess } from './started-process.ts'
 import { PROGRAM, programOf } from './program.ts'
@@ -87,16 +86,15 @@ export class NodeProcess extends StartedProcess {
 
   async untilReady(timeoutMs = READY_TIMEOUT_MS): Promise<void> {
     if (this.pid < 0) throw new Error('the node was not started')
-    const startedMs = performance.now()
-    while (performance.now() < startedMs + timeoutMs) {
+    const deadlineMs = performance.now() + timeoutMs
+    while (performance.now() < deadlineMs) {
       if (!this.isRunning) throw new Error(`the node ended before it was ready (${(await this.ended()) ?? 'by a signal'}): ${this.stderr}`)
       const isReady = await fetch(`${this.scheme}://${this.address}/readyz`).then(
         (response) => response.ok,
         () => false,
       )
       if (isReady) return
-      // Frequent requests would take CPU time from a node that is slow to start.
-      await sleep(Math.max(10, (performance.now() - startedMs) / 20))
+      await new Promise((resolve) => setTimeout(resolve, 10))
     }
     throw new Error(`the node was not ready after ${timeoutMs} ms: ${this.stderr}`)
   }
