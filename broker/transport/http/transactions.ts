@@ -167,5 +167,5 @@ class TransactionRequest {
 }
 
 function delayedRecordError(): TidemarkError {
-  return invalidRequest('a transaction cannot contain delayed records: remove delay and deliverAt')
+  return invalidRequest('a transaction over HTTP cannot contain delayed records: remove delay and deliverAt')
 }
