@@ -48,7 +48,7 @@ import type { DamageView, PartitionServices } from './partitions/services.ts'
 import { queueReceiver } from './queues/coordinator/marker-receiver.ts'
 import { DeadLetterPages } from './queues/dead-letters/pages.ts'
 import { MoveTasks } from './queues/move-tasks/tasks.ts'
-import { Queues } from './queues/queues.ts'
+import { type AdvancedClock, Queues } from './queues/queues.ts'
 import { ShareGroups } from './queues/shares/share-groups.ts'
 import { type MethodTable, runMethod } from './records/method.ts'
 import { nodeContext } from './records/node-context.ts'
@@ -109,7 +109,7 @@ export interface BrokerParts {
   readonly connect: RouterParts['connect']
   readonly methods: MethodTable<Broker>
   readonly lease: CoordinatorLease
-  readonly testClock?: { readonly offsetMs: number } | undefined
+  readonly testClock?: AdvancedClock | undefined
 }
 
 /** When a leader or a coordinator may rely on its leadership. */
@@ -240,7 +240,7 @@ export class Broker implements PartitionServices {
     })
     this.transactions = this.#add(new Transactions(this, lease))
     this.groups = this.#add(createCoordinator(this, { ...lease, inquire: (inquiry) => this.transactions.inquire(inquiry) }))
-    this.queues = this.#add(new Queues(this, lease))
+    this.queues = this.#add(new Queues(this, lease, parts.testClock))
     this.shares = this.#add(new ShareGroups(runtime, config))
     this.deadLetters = new DeadLetterPages(this)
     this.moveTasks = new MoveTasks(this)

@@ -165,6 +165,7 @@ export type { Addable, AddOptions, JobTarget } from './queue/add-types.ts'
 export type { CancelJobOptions, FailedAttempt, JobId, JobStatus, ResultOptions } from './queue/job-client.ts'
 export type { Queue } from './queue/queue.ts'
 export type { PeekedJob, QueueAdmin, QueueDescription, QueueResetOptions, QueueResetTarget } from './queue/queue-admin.ts'
+export type { FindJobsOptions, FoundJob, KeyBacklog } from './queue/job-finder.ts'
 export { RateLimited } from './queue/rate-limited.ts'
 export { Reject } from './queue/reject.ts'
 export type {
@@ -174,6 +175,7 @@ export type {
   Job,
   JobHandler,
   PriorityOptions,
+  PauseOptions,
   QueueLimits,
   QueueName,
   QueueOptions,

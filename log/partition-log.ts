@@ -42,6 +42,7 @@ import type { LeaderEpochs } from './leader-epochs.ts'
 import type { LogParts } from './log-parts.ts'
 import { LogSegments } from './segments/log-segments.ts'
 import { LogWriter } from './log-writer.ts'
+import type { PrioritySpans } from './priority-spans.ts'
 import type { ProducerBatch, ProducerState, ProducerSummary } from './producer-state.ts'
 import type { RecoveredLog } from './recovery.ts'
 import { LogRetention } from './retention.ts'
@@ -241,6 +242,10 @@ export class PartitionLog {
     return this.#producers.transactions
   }
 
+  get prioritySpans(): PrioritySpans {
+    return this.#producers.priorities
+  }
+
   get config(): TopicConfig {
     return this.#config
   }
@@ -332,6 +337,7 @@ export class PartitionLog {
     if (isLate(batch, nowMs)) this.#lateAppendMs = nowMs
     this.#epochs.assign(options.leaderEpoch, baseOffset)
     if (producer !== undefined) this.#updateProducer(producer, batch, baseOffset, nowMs)
+    this.#producers.updatePriorities(batch)
     this.#logEndOffset = endOffset
     this.#writer.add(this.#parts.tail.add(batch, baseOffset))
     return { baseOffset, lastOffset: endOffset - 1, duplicate: false, appendTimeMs: isAppendTime ? nowMs : 0 }
@@ -362,6 +368,7 @@ export class PartitionLog {
     const producer = producerOf(batch)
     this.#epochs.assign(epoch, baseOffset)
     if (readProducerId(batch) >= 0) this.#updateProducer(producer, batch, baseOffset, this.#parts.time.atMost())
+    this.#producers.updatePriorities(batch)
     this.#logEndOffset = readLastOffset(batch) + 1
     this.#writer.add(this.#parts.tail.add(batch, baseOffset))
   }
@@ -534,6 +541,7 @@ export class PartitionLog {
   async expireAndRoll(): Promise<void> {
     if (this.#ended !== undefined) throw this.#ended
     this.#producers.expire(this.#parts.time.atLeast() ?? 0)
+    this.#producers.priorities.keep(this.logStartOffset, this.#logEndOffset)
     await this.#retention.roll()
   }
 

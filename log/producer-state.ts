@@ -7,18 +7,27 @@
  * start at any sequence number.
  *
  * ```
- * <offset>.snapshot = int16 version (2 or 3), uint32 CRC-32C of the rest, int32 count, producers, transactions (version 3 only)
+ * <offset>.snapshot = int16 version (2 to 4), uint32 CRC-32C of the rest, int32 count, producers, spans (version 4 only), transactions
  * producer          = int64 id, int64 lastSeenMs, int32 count, batches
  * batch             = int16 epoch, int32 baseSequence, int32 lastSequence, int64 baseOffset, int64 lastOffset
  * ```
  *
  * All fields are big-endian. Version 1 is Kafka's format, which stores only the last batch. Version 3 is written only for a log that has
- * had a transaction, and ends with the state from `transactions/transaction-state.ts`.
+ * had a transaction, and ends with the state from `transactions/transaction-state.ts`. Version 4 is written only for a log with job
+ * priorities (`priority-spans.ts`), and has that state too if there is one.
  */
-import { isTransactional, readAttributes, sequenceAfter } from '../protocol/records/batch-header.ts'
+import {
+  isTransactional,
+  readAttributes,
+  readBaseOffset,
+  readLastOffset,
+  readPriority,
+  sequenceAfter,
+} from '../protocol/records/batch-header.ts'
 import { crc32c } from '../protocol/records/crc32c.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { DUPLICATE_WINDOW } from '../protocol/naming/ids.ts'
+import { PrioritySpans } from './priority-spans.ts'
 import { TransactionState } from './transactions/transaction-state.ts'
 
 /** A producer's state expires after this long without an append, unless it has an open transaction. */
@@ -60,6 +69,7 @@ interface Producer {
 }
 
 export class ProducerState {
+  readonly priorities = new PrioritySpans()
   /** The state of each producer, by producer id, least recently active first. */
   readonly #producers = new Map<number, Producer>()
   #transactions: TransactionState | undefined
@@ -160,9 +170,15 @@ export class ProducerState {
     this.#transactions.apply(batch, nowMs, durableOffset)
   }
 
+  updatePriorities(batch: Buffer): void {
+    const priority = readPriority(batch)
+    if (priority > 0) this.priorities.add({ baseOffset: readBaseOffset(batch), endOffset: readLastOffset(batch) + 1, priority })
+  }
+
   /** Rolls back the batches at or above `offset`. */
   truncate(offset: number): void {
     this.#transactions?.truncate(offset)
+    this.priorities.keep(0, offset)
     for (const [id, producer] of this.#producers) {
       producer.batches = producer.batches.filter((batch) => batch.baseOffset < offset)
       if (producer.batches.length === 0) this.#producers.delete(id)
@@ -196,10 +212,10 @@ export class ProducerState {
       const durable = batches.filter((batch) => batch.lastOffset < endOffset).slice(-DUPLICATE_WINDOW)
       return durable.length === 0 ? [] : [{ id, lastSeenMs, batches: durable }]
     })
-    const transactions = this.#transactions?.serialize(endOffset)
+    const [spans, transactions] = [this.priorities.serialize(endOffset), this.#transactions?.serialize(endOffset)]
     const producersBytes = kept.reduce((sum, producer) => sum + PRODUCER_BYTES + producer.batches.length * BATCH_BYTES, 0)
-    const out = Buffer.alloc(HEADER_BYTES + producersBytes + (transactions?.length ?? 0))
-    out.writeInt16BE(transactions === undefined ? VERSION : VERSION_WITH_TRANSACTIONS, 0)
+    const out = Buffer.alloc(HEADER_BYTES + producersBytes + (spans?.length ?? 0) + (transactions?.length ?? 0))
+    out.writeInt16BE(spans !== undefined ? VERSION_WITH_PRIORITIES : transactions === undefined ? VERSION : VERSION_WITH_TRANSACTIONS, 0)
     out.writeInt32BE(kept.length, 6)
     let at = HEADER_BYTES
     for (const producer of kept) {
@@ -212,6 +228,7 @@ export class ProducerState {
         at += BATCH_BYTES
       }
     }
+    at += spans?.copy(out, at) ?? 0
     transactions?.copy(out, at)
     out.writeUInt32BE(crc32c(out, 6), 2)
     return out
@@ -238,7 +255,11 @@ export class ProducerState {
       state.#producers.set(id, { lastSeenMs, batches })
     }
     const version = content.readInt16BE(0)
-    if (version !== VERSION_WITH_TRANSACTIONS) return version === VERSION && at === content.length ? state : undefined
+    if (version === VERSION_WITH_PRIORITIES) {
+      const end = state.priorities.read(content, at)
+      if (end === undefined || end === content.length) return end === undefined ? undefined : state
+      at = end
+    } else if (version !== VERSION_WITH_TRANSACTIONS) return version === VERSION && at === content.length ? state : undefined
     state.#transactions = TransactionState.parse(content.subarray(at))
     return state.#transactions && state
   }
@@ -255,6 +276,7 @@ export class ProducerState {
 
 const VERSION = 2
 const VERSION_WITH_TRANSACTIONS = 3
+const VERSION_WITH_PRIORITIES = 4
 const HEADER_BYTES = 10
 const PRODUCER_BYTES = 20
 const BATCH_BYTES = 26

@@ -127,6 +127,7 @@ class Replay {
     const endOffset = readLastOffset(batch) + 1
     if (producer !== undefined) this.producers.update(producer, baseOffset, this.#nowMs, endOffset)
     this.producers.updateTransactions(batch, this.#nowMs, endOffset)
+    this.producers.updatePriorities(batch)
   }
 }
 

@@ -1,9 +1,12 @@
 /**
- * Inspects and shortens the waits of a single node: delayed records, schedules, job backoffs, rate limits and webhook circuit breakers.
+ * Inspects and shortens the waits of a single node: delayed records, schedules, job backoffs and expiries, rate limits and webhook circuit breakers.
  * Backoffs share their clock with leases, so their end times are moved instead of the clock.
  */
 import type { Broker } from '../broker/broker.ts'
+import { earlierHold } from '../broker/queues/limits/key-holds.ts'
 import { Draft } from '../broker/queues/state/draft.ts'
+import { finishOverdue } from '../broker/queues/state/option-decisions.ts'
+import { expiryOf } from '../broker/queues/state/option-state.ts'
 import type { Job, QueueRecord, QueueState } from '../broker/queues/state/queue-state.ts'
 import { QUEUE_STATE_TOPIC, SCHEDULED_TOPIC } from '../protocol/naming/internal-topics.ts'
 
@@ -49,11 +52,13 @@ export class NodeWaits {
     return minimum(this.#shards.map((shard) => shard.nextDueMs - shard.nowMs()))
   }
 
-  /** The time until the next backoff or wait for a rate limit ends. Infinity if there is none. */
+  /** The time until the next backoff or wait for a rate limit ends, or a job expires. Infinity if there is none. */
   untilRetryMs(): number {
     const { runtime, time, webhooks } = this.#broker
     return minimum([
       ...this.#states.flatMap(({ state, nowMs }) => backoffsOf(state).map(([, job]) => job.timeMs - nowMs)),
+      ...this.#states.flatMap(({ state, nowMs }) => jobsOf(state).map(([, job]) => expiryOf(job) - nowMs)),
+      ...this.#states.map(({ state, nowMs }) => (state.options.keyHolds.nextEndMs ?? Number.POSITIVE_INFINITY) - nowMs),
       ...this.#queues.flatMap(({ nextStartMs }) => (nextStartMs === undefined ? [] : nextStartMs - runtime.clock.monotonic())),
       ...webhooks.progress.flatMap(({ progress: { heldUntilMs } }) => (heldUntilMs === 0 ? [] : heldUntilMs - time.now())),
     ])
@@ -64,7 +69,7 @@ export class NodeWaits {
     await Promise.all(this.#shards.map((shard) => shard.recurring.runAhead(shard.nowMs() + ms)))
   }
 
-  /** Shortens the backoffs by `ms`, and starts the work that is due. */
+  /** Shortens the backoffs, expiries and holds by `ms`, and starts the work that is due. */
   async skip(ms: number): Promise<void> {
     const { view, webhooks } = this.#broker
     const changes = this.#states.map(async ({ state: { queueId } }) => {
@@ -74,6 +79,7 @@ export class NodeWaits {
         records: shortened(state, ms, nowMs),
         respond() {},
       }))
+      await this.#broker.queues.coordinator.change(topic, queueId, (state, nowMs) => ({ records: overdue(state, nowMs), respond() {} }))
     })
     await Promise.all(changes)
     for (const shard of this.#shards) shard.clockAdvanced()
@@ -107,9 +113,20 @@ function shortened(state: QueueState, ms: number, nowMs: number): readonly Queue
     }
     return [{ kind: 'progress', ...queueId, value: { ...progress, shared } }]
   }
-  if (state.counts.delayed === 0) return []
+  if (progress === undefined) return []
   const draft = new Draft(state)
   for (const [offset, job] of backoffsOf(state)) draft.set(offset, { ...job, timeMs: job.timeMs - ms > nowMs ? job.timeMs - ms : 0 })
+  for (const [offset, job] of draft.jobs())
+    if (job.options?.expiresMs && ms > 0)
+      draft.set(offset, { ...job, options: { ...job.options, expiresMs: Math.max(1, job.options.expiresMs - ms) } })
+  for (const [key, hold] of state.options.keyHolds.all) draft.setHold(key, earlierHold(hold, ms))
+  return draft.records()
+}
+
+function overdue(state: QueueState, nowMs: number): readonly QueueRecord[] {
+  if (state.progress === undefined || state.progress.shared !== undefined) return []
+  const draft = new Draft(state)
+  finishOverdue(state, draft, nowMs)
   return draft.records()
 }
 

@@ -31,8 +31,15 @@ const DELIVERY_MAX_MS = 120_000
 
 export class TestClock {
   offsetMs = 0
+  /** The value of `offsetMs` after each step, with the real time of the step. */
+  readonly #steps: { readonly atMs: number; readonly offsetMs: number }[] = []
   #waits: NodeWaits | undefined
   #lastAdvance: Promise<unknown> = Promise.resolve()
+
+  /** What `offsetMs` was at this real time. */
+  offsetAt(timeMs: number): number {
+    return this.#steps.findLast(({ atMs }) => atMs <= timeMs)?.offsetMs ?? 0
+  }
 
   /** Called at every start of the node. */
   attach(broker: Broker): void {
@@ -58,6 +65,7 @@ export class TestClock {
       await waits.runSchedulesAhead(stepMs)
       await waits.runSchedulesAhead(stepMs)
       this.offsetMs += stepMs
+      this.#steps.push({ atMs: nodeClock.now(), offsetMs: this.offsetMs })
       remainingMs -= stepMs
       await waits.skip(stepMs)
       await activity.settled()

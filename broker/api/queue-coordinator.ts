@@ -21,6 +21,7 @@ export const QUEUE_COORDINATOR_METHODS: MethodTable<Broker, 'QueueCoordinator'> 
   'QueueCoordinator/VerifyPermits': { kind: 'idempotent', run: (_, { queues }, request) => queues.coordinator.verifyPermits(request) },
   'QueueCoordinator/ClaimIds': { kind: 'idempotent', run: (_, { queues }, request) => queues.deduplicator.claim(request) },
   'QueueCoordinator/FreeIds': { kind: 'idempotent', run: (_, { queues }, request) => queues.deduplicator.free(request) },
+  'QueueCoordinator/ChangeIds': { kind: 'idempotent', run: (_, { queues }, request) => queues.ids.change(request) },
   'QueueCoordinator/HoldResults': { kind: 'idempotent', run: (_, { queues }, request) => queues.holds.change(request) },
   'QueueCoordinator/ReleaseHolds': { kind: 'idempotent', run: (_, { queues }, request) => queues.holds.releaseInShard(request) },
   'QueueCoordinator/Refresh': { kind: 'idempotent', run: (_, { queues }, request) => queues.refresh(request) },

@@ -16,7 +16,9 @@ import {
   QUEUE_PURGE,
   QUEUE_RESET,
 } from '../queues/audit-changes.ts'
+import { reserveJobIds } from '../queues/operations/custom-ids.ts'
 import { describeQueues } from '../queues/operations/describe-queues.ts'
+import { findJobs } from '../queues/operations/find-jobs.ts'
 import { freePurged } from '../queues/operations/free-dedupe.ts'
 import { prepareJobs } from '../queues/operations/job-dependencies.ts'
 import { cancelJob, describeJobs } from '../queues/operations/job-status.ts'
@@ -33,6 +35,7 @@ export const QUEUE_METHODS: MethodTable<Broker, 'Queues' | 'Jobs'> = {
     run: async (...call) => ({ queues: await describeQueues(...call) }),
   },
   'Queues/PeekJobs': { permissions: [group('describe'), topic('read')] },
+  'Queues/FindJobs': { permissions: [group('describe'), topic('read')], run: findJobs },
   'Queues/PurgeQueues': { permissions: [group('delete'), topic('read')], run: purge },
   'Queues/ResetQueue': { permissions: [group('delete'), topic('read')], audit: QUEUE_RESET, run: resetQueue },
   'Queues/DeleteQueue': { permissions: [group('delete'), topic('read')], audit: QUEUE_DELETION, run: deleteQueue },
@@ -45,10 +48,12 @@ export const QUEUE_METHODS: MethodTable<Broker, 'Queues' | 'Jobs'> = {
   'Jobs/PrepareJobs': {
     permissions: [topic('write')],
     run: async (...call) => {
-      const { errors, delayed, ...prepared } = await prepareJobs(...call)
-      return { ...prepared, refused: Array.from(errors, ([id, error]) => ({ id, error: toErrorDetail(error) })), delayed: [...delayed] }
+      const { errors, generatedIds, ...prepared } = await prepareJobs(...call)
+      const refused = Array.from(errors, ([id, error]) => ({ id, error: toErrorDetail(error) }))
+      return { ...prepared, refused, delayed: [], generatedIds: Object.fromEntries(generatedIds) }
     },
   },
+  'Jobs/ReserveJobIds': { permissions: [topic('write')], run: async (...call) => ({ taken: await reserveJobIds(...call) }) },
   'Jobs/CancelJob': {
     permissions: [group('read'), topic('read')],
     run: async (context, broker, request) => {

@@ -1,6 +1,7 @@
 /** Validates and compares the arguments of declarations. As in RabbitMQ, an argument without a rule is ignored. Pure. */
 import { isUtf8 } from 'node:buffer'
 import { DELAY_MAX_MS } from '../../protocol/records/delays.ts'
+import { PRIORITY_MAX } from '../../protocol/records/priorities.ts'
 import { integerOf, isSameField, itemsOf, scalarText } from './fields.ts'
 import { textOf } from './operations/text-fields.ts'
 import type { FieldTable, FieldValue } from './message.ts'
@@ -38,6 +39,7 @@ export const QUEUE_RULES: Rules = new Map([
   ['x-max-length', integer(0, Number.MAX_SAFE_INTEGER)],
   ['x-overflow', oneOf('drop-head', 'reject-publish')],
   ['x-delivery-limit', integer(-1, Number.MAX_SAFE_INTEGER)],
+  ['x-max-priority', integer(0, PRIORITY_MAX)],
   ['x-single-active-consumer', { expected: 'a boolean', accepts: ({ type }) => type === 't' }],
   ['x-queue-type', oneOf('classic', 'quorum')],
   [OPERATOR_ARGUMENTS, NAMES],
@@ -47,7 +49,6 @@ export const QUEUE_RULES: Rules = new Map([
   ['x-queue-master-locator', HINT],
   ['x-quorum-initial-group-size', HINT],
   ['x-ha-policy', HINT],
-  ['x-max-priority', UNSUPPORTED],
   ['x-max-length-bytes', UNSUPPORTED],
   ['x-consumer-timeout', UNSUPPORTED],
   ['x-delayed-retry-type', UNSUPPORTED],
@@ -86,6 +87,8 @@ export interface QueueOptions {
   readonly keepsDeadLetters: boolean
   readonly hasSingleConsumer: boolean
   readonly isQuorum: boolean
+  /** 0 unless the queue has `x-max-priority`. */
+  readonly priorityMax: number
 }
 
 export function queueOptionsOf(table: FieldTable): QueueOptions {
@@ -108,6 +111,7 @@ export function queueOptionsOf(table: FieldTable): QueueOptions {
     keepsDeadLetters: textOf(table.get('x-dead-letter-strategy')) === 'at-least-once',
     hasSingleConsumer: table.get('x-single-active-consumer')?.value === true,
     isQuorum,
+    priorityMax: integerOf(table.get('x-max-priority')) ?? 0,
   }
 }
 

@@ -118,6 +118,8 @@ export interface StartOptions {
   readonly testClock?: {
     /** How far the time of delayed records and schedules is ahead of the wall clock. */
     readonly offsetMs: number
+    /** What `offsetMs` was at this real time. */
+    offsetAt(timeMs: number): number
     attach(broker: Broker): void
   }
   /** Called when the controller has accepted the node, before its partitions are opened. */

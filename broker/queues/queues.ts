@@ -2,6 +2,8 @@
  * The queue subsystem of a node. It has the coordinator for the queue state that this node stores. For each partition that this node leads,
  * it also has one `PartitionQueue` per group with active workers.
  */
+import { allNodesSupport, type Feature, levelOf } from '../../controller/metadata/feature-levels.ts'
+import { enableFeature } from '../../controller/requests/enable-feature.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type {
   ClaimIdsResponse,
@@ -33,6 +35,7 @@ import { DeadLetterWriter } from './dead-letters/writer.ts'
 import type { ScannedRange } from './state/intake.ts'
 import { CancellationSweeper } from './status/cancellation-sweeper.ts'
 import { Deduplicator } from './deduplication/deduplicator.ts'
+import { IdRegistry } from './deduplication/id-registry.ts'
 import { DependencyWaits } from './dependencies/dependency-waits.ts'
 import { Dependents } from './dependencies/dependents.ts'
 import { JobResolver } from './status/job-resolver.ts'
@@ -40,7 +43,8 @@ import type { ClaimCall } from './leader/leader-options.ts'
 import { ResultHolds } from './dependencies/result-holds.ts'
 import { TokenSearch, type TokenSearchDeps } from './status/token-search.ts'
 import { PartitionQueue } from './leader/partition-queue.ts'
-import { pauseQueue } from './limits/pause.ts'
+import { RecordReader } from './leader/record-reader.ts'
+import { pauseQueue, withPausedKeys } from './limits/pause.ts'
 import { doubtfulOffsets, hasNeverRun } from './limits/review.ts'
 import { callShared, refreshLeader, requestPermits, type SharedCallDeps, sharedQueue } from './coordinator/shared-calls.ts'
 import type { SharedId } from './limits/shared-state.ts'
@@ -54,7 +58,7 @@ import type { RetentionGuardDeps } from './leader/retention-guard.ts'
 import { RetentionGuard } from './leader/retention-guard.ts'
 import { FailedDependents } from './retries/failed-dependents.ts'
 import { JobRetries, type JobRetriesDeps } from './retries/job-retries.ts'
-import type { RoundRequest, RoundResponse } from './state/round.ts'
+import type { RoundRequest, RoundResponse, Settlement } from './state/round.ts'
 import { mixedOrderingMessage, rateLimitedWarning } from './warnings.ts'
 
 export type QueuesDeps = {
@@ -75,12 +79,21 @@ const IDLE_MS = 10_000
 /** Timeout of a coordinator request. The coordinator responds once the change is committed or has failed. */
 const DECIDE_TIMEOUT_MS = 15_000
 
+/** The clock of a test node, which runs ahead of the real one. */
+export interface AdvancedClock {
+  readonly offsetMs: number
+  /** What `offsetMs` was at this real time. */
+  offsetAt(timeMs: number): number
+}
+
 export class Queues {
+  readonly testClock: AdvancedClock | undefined
   readonly coordinator: QueueCoordinator
   readonly jobs: JobResolver
   readonly retries: JobRetries
   readonly search: TokenSearch
   readonly deduplicator: Deduplicator
+  readonly ids: IdRegistry
   readonly holds: ResultHolds
   readonly added: AddedQueues
   /** The queues with a call of `#wakeLeader` in flight, and whether another is due after it. */
@@ -95,7 +108,12 @@ export class Queues {
   #idleTimer: Timer | undefined
   #isClosed = false
 
-  constructor(broker: QueuesDeps, { isUpToDate, graceMs }: { readonly isUpToDate: () => boolean; readonly graceMs: () => number }) {
+  constructor(
+    broker: QueuesDeps,
+    { isUpToDate, graceMs }: { readonly isUpToDate: () => boolean; readonly graceMs: () => number },
+    testClock?: AdvancedClock,
+  ) {
+    this.testClock = testClock
     const { config, view, controller, runtime, time, catchUp, partitions } = broker
     const { nodeId, queues: settings } = config
     this.#broker = broker
@@ -123,9 +141,11 @@ export class Queues {
       requestReport: (queueId) => void this.#wakeLeader(queueId, true),
       serveMoveTask: (state) => void broker.moveTasks.tick(state),
       serveOptions: (queue) => {
-        const { blocked, claimCount, cancelled, causes } = queue.state.options
+        const { options } = queue.state
+        const { blocked, claimCount, cancelled, causes } = options
         if (blocked.size > 0) dependents.tick(queue)
-        if (claimCount > 0) this.deduplicator.tick(queue.state)
+        if (claimCount > 0 && options.claims.size > 0) this.deduplicator.tick(queue.state)
+        if (claimCount > 0 && claimCount > options.claims.size) this.ids.tick(queue.state)
         if (cancelled.size > 0) sweeper.tick(queue.state)
         if (causes.size > 0) failed.tick(queue)
       },
@@ -144,6 +164,7 @@ export class Queues {
       failingTasks: broker.failingTasks,
     })
     this.deduplicator = new Deduplicator(broker)
+    this.ids = new IdRegistry(broker)
     this.holds = new ResultHolds(broker)
     this.added = new AddedQueues(broker)
     this.#dependencyWaits = new DependencyWaits(runtime, this.jobs, broker.router.failoverMs)
@@ -194,10 +215,12 @@ export class Queues {
       decide: (request) => this.#decide(partition.topic, queueId, request),
       consumerCountOf: (worker) => consumerCountOf(view.image, partition.topic, worker),
       isAddedLater: () => this.#isAddedLater(queueId),
+      supportsPriorities: () => allNodesSupport(view.image, 'priorities'),
       shared: sharedQueue(this.#sharedDeps, { group, topic: partition.topic, topicId: partition.topicId }, partition.partition),
       options: {
         name: { group, topic: partition.topic },
         time: this.#broker.time,
+        testClock: this.testClock,
         claim: (call) => this.#claim(queueId, partition, call),
         finishedAmong: (offsets) => this.jobs.finishedAmong({ group, topic: partition.topic, partition: partition.partition }, offsets),
       },
@@ -259,7 +282,18 @@ export class Queues {
     await Promise.all(ids.map((id) => pauseQueue(this.#sharedDeps, id, pauseMs)))
   }
 
-  /** Ends such a pause. Call it on the leader of each partition. */
+  /** Returns undefined if the cluster has the feature's level already. */
+  enable(feature: Feature): Promise<void> | undefined {
+    return this.#broker.view.image.featureLevel >= levelOf(feature) ? undefined : enableFeature(this.#broker, feature)
+  }
+
+  /** Adds the hashes of the keys that the settlements pause. */
+  async withPausedKeys(partition: Partition, settlements: readonly Settlement[]): Promise<Settlement[]> {
+    await this.enable('key-turns')
+    return withPausedKeys(new RecordReader(partition, this.#broker.readMemory), partition, settlements)
+  }
+
+  /** Ends the pause of a whole queue. Call it on the leader of each partition. */
   async endPause(group: string, { topic, topicId, partition }: Partition): Promise<void> {
     await callShared(this.#sharedDeps, { group, topic, topicId }, { pauseMs: 0 })
     this.refresh({ group, topic, topicId, partition })
@@ -316,6 +350,7 @@ export class Queues {
         retryAfterMs: 100,
         outcome: 'failed',
       })
+    if (request.urgent !== undefined) await this.enable('priorities')
     return this.#broker.router.toLeader(THIS_NODE, await this.coordinatorOf(queueId), {
       kind: 'idempotent',
       timeoutMs: DECIDE_TIMEOUT_MS,

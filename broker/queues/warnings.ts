@@ -65,15 +65,23 @@ export function warningsOf(
       : `${expired} unfinished jobs of ${queue} were deleted from the log, most recently at ${isoOf(lastExpiredMs)}; retention.hold.unfinished=true on the topic keeps retention from doing so`
     warnings.push({ code: 'QUEUE_JOBS_EXPIRED', message })
   }
-  if (state.trackedCount >= unfinished) {
+  if (state.trackedCount - state.options.blocked.size >= unfinished) {
     const message = `${queue} has reached queues.unfinished (${unfinished}), so newer jobs wait until older ones finish; fix the failing jobs or raise the setting`
     warnings.push({ code: 'QUEUE_LIMIT_REACHED', message })
   } else if (nowMs < live.memoryFullUntilMs) {
     const message = `the coordinator of ${queue} has reached limits.state_memory, so newer jobs wait until older ones finish; fix the failing jobs, or give the node a larger heap`
     warnings.push({ code: 'QUEUE_LIMIT_REACHED', message })
+  } else if (progress.aheadOffset !== undefined && state.blockCount >= unfinished) {
+    const message = `${queue} has run so many urgent jobs ahead of its backlog that it has reached queues.unfinished (${unfinished}), so further ones wait; add workers or raise the setting`
+    warnings.push({ code: 'QUEUE_LIMIT_REACHED', message })
   } else if (state.counts.leased >= leases) {
     const message = `${queue} has reached queues.leases (${leases}), so workers wait for jobs; add partitions or raise the setting`
     warnings.push({ code: 'QUEUE_LIMIT_REACHED', message })
+  }
+  const pausedCount = state.options.keyHolds.pausedCount(nowMs)
+  if (pausedCount > 0) {
+    const message = `workers have reported rate limits, so ${queue} has paused ${pausedCount} of its keys; \`tidemark queue retry\` ends the pauses`
+    warnings.push({ code: 'QUEUE_RATE_LIMITED', message })
   }
   if (nowMs < mixedOrderingUntilMs) warnings.push({ code: 'QUEUE_ORDERING_MISMATCH', message: mixedOrderingMessage(label) })
   if (progress.isProvisional === true && progress.totals.cancelled + state.options.cancelled.size > 0) {

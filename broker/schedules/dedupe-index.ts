@@ -1,4 +1,4 @@
-/** Finds the delayed jobs that have a deduplication value, by hashes of that value and of their id header. Pure. */
+/** Finds the delayed jobs that have a deduplication value or a custom id, by hashes of that value and of their id header. Pure. */
 import { JOB_HEADERS } from '../../protocol/jobs/job-headers.ts'
 import type { HeaderEntry } from '../../protocol/records/batch-builder.ts'
 import { crc32c } from '../../protocol/records/crc32c.ts'
@@ -7,9 +7,9 @@ import { DueIndex, type IndexRange, type Position } from './due-index.ts'
 /** The number of possible hashes. A tag has two, and must be a safe integer. */
 const HASHES = 2 ** 26
 
-/** Undefined if the record has no deduplication value. */
+/** Undefined if the record has neither. */
 export function dedupeTagOf(headers: readonly HeaderEntry[]): number | undefined {
-  const dedupe = headers.find(([name]) => name === JOB_HEADERS.dedupe)?.[1]
+  const dedupe = headers.find(([name]) => name === JOB_HEADERS.dedupe || name === JOB_HEADERS.customId)?.[1]
   if (!dedupe) return undefined
   const id = headers.find(([name]) => name === JOB_HEADERS.id)?.[1]
   return hashOf(dedupe) * HASHES + (id ? hashOf(id) : 0)

@@ -16,14 +16,14 @@ export const SUPPORTED_ARGUMENTS: Readonly<Record<Named['kind'], readonly string
   exchange: ['x-delayed-type', 'x-operator-arguments'],
   queue: [
     ...POLICY_KEYS.quorum_queues,
-    ...'single-active-consumer operator-arguments quorum-initial-group-size ha-policy'.split(' '),
+    ...'max-priority single-active-consumer operator-arguments quorum-initial-group-size ha-policy'.split(' '),
     ...'queue-type queue-mode queue-version queue-leader-locator queue-master-locator'.split(' '),
   ].map((name) => `x-${name}`),
 }
 
 /** The queue arguments that a node refuses, whereas it ignores an application's other unknown ones. The same test compares them. */
 export const REFUSED_ARGUMENTS: readonly string[] = [
-  ...'max-priority max-length-bytes consumer-timeout delayed-retry-type message-deduplication'.split(' '),
+  ...'max-length-bytes consumer-timeout delayed-retry-type message-deduplication'.split(' '),
   ...'max-age stream-max-segment-size-bytes'.split(' '),
 ].map((name) => `x-${name}`)
 

@@ -1,7 +1,8 @@
 /** `tidemark queue add`: adds one job, and prints its id. */
 import { type Command, Option } from 'commander'
+import type { QueueName } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { parseJobId } from '../../protocol/jobs/job-ids.ts'
+import { qualifiedId } from '../../protocol/jobs/custom-ids.ts'
 import { decodeText } from '../../protocol/text/text-files.ts'
 import { parseTime } from '../../protocol/text/times.ts'
 import { textContent } from '../../protocol/json/record-input.ts'
@@ -22,6 +23,8 @@ interface AddFlags extends EncodeFlags {
   readonly partition?: string
   readonly delay?: string
   readonly deliverAt?: string
+  readonly id?: string
+  readonly priority?: string
   readonly dedupe?: string
   readonly expires?: string
   readonly after?: readonly string[]
@@ -38,6 +41,8 @@ export function addQueueAdd(queue: Command): void {
     .option('-k, --key <key>', 'the key of the job')
     .option('-H, --header <name=value>', 'a header of the job; may be repeated', collect)
     .option('-p, --partition <number>', 'add the job to this partition, regardless of its key')
+    .option('--id <text>', 'your own id for the job; adding it again changes nothing')
+    .option('--priority <number>', 'from 0 (default) to 255; jobs with higher numbers start first')
     .option('--delay <duration>', 'run the job after this delay, such as 15m')
     .option('--deliver-at <time>', 'run the job at this time, such as 2027-01-31T08:00:00+01:00')
     .option('--dedupe <text>', "jobs with the same text run once within the topic's jobs.dedupe.window.ms")
@@ -58,6 +63,8 @@ async function add(topic: string, text: string | undefined, flags: AddFlags, opt
     throw new TidemarkError('USAGE', 'only one --file or --after-file can be standard input')
   if (delay !== undefined && deliverAt !== undefined) throw new TidemarkError('USAGE', '--delay and --deliver-at cannot be combined')
   const job = {
+    id: flags.id,
+    ...(flags.priority !== undefined && { priority: wholeNumber(flags.priority, '--priority') }),
     dedupe,
     ifDependencyFails,
     headers: headersOf(flags.header ?? []),
@@ -66,10 +73,10 @@ async function add(topic: string, text: string | undefined, flags: AddFlags, opt
     ...(delay !== undefined && { delay: durationOf(delay, '--delay') }),
     ...(deliverAt !== undefined && { deliverAt: dateOf(deliverAt, '--deliver-at') }),
     ...(expires !== undefined && { expires: (/^\d{4}-/.test(expires) ? dateOf : durationOf)(expires, '--expires') }),
-    after: [flags.after ?? [], ...(await Promise.all(afterFile.map(readIds)))].flat(),
+    after: [flags.after ?? [], ...(await Promise.all(afterFile.map((path) => readIds(path, { topic, group }))))].flat(),
   }
   const { checkJobOptions } = await import('../../protocol/jobs/job-options.ts')
-  asUsage(() => checkJobOptions(job, Date.now()))
+  asUsage(() => checkJobOptions(job, { topic, group }, Date.now()))
   const value = text ?? decodeFile(await readFile(file as string, `--file ${file}`), `--file ${file}`, flags.encoding)
   await withClient(options, async (tm) => {
     const encoded = await encodeOne(tm, topic, textContent({ key, value }, flags.message), flags)
@@ -85,14 +92,14 @@ function dateOf(text: string, label: string): Date {
 }
 
 /** A file without ids is an error, because it usually means that adding the dependencies has failed, and the job would run without them. */
-async function readIds(path: string): Promise<string[]> {
+async function readIds(path: string, queue: QueueName): Promise<string[]> {
   const name = `--after-file ${path}`
   const bytes = await readFile(path, name)
   const lines = asUsage(() => decodeText(bytes, name)).split('\n')
   const ids = lines.flatMap((line, at) => {
     const id = line.trim()
     if (id === '') return []
-    asUsage(() => parseJobId(id), `${name}, line ${at + 1}: `)
+    asUsage(() => qualifiedId(queue, id), `${name}, line ${at + 1}: `)
     return id
   })
   if (ids.length === 0) throw new TidemarkError('USAGE', `${name} contains no job ids`)

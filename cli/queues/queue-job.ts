@@ -4,7 +4,7 @@ import type { Command } from 'commander'
 import type { JobId, Queue, QueueName } from '../../client/index.ts'
 import type { FailedAttempt } from '../../client/queue/job-client.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { parseJobId } from '../../protocol/jobs/job-ids.ts'
+import { checkCustomId, queueRefOf } from '../../protocol/jobs/custom-ids.ts'
 import { printable } from '../../protocol/text/printable.ts'
 import { isoOf } from '../../protocol/text/times.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
@@ -14,6 +14,7 @@ import { jsonText, note, printOne, write } from '../terminal/output.ts'
 
 interface JobFlags {
   readonly group?: string
+  readonly id?: string
   readonly partition?: string
   readonly offset?: string
   readonly wait?: string
@@ -28,21 +29,24 @@ export function addQueueJob(queue: Command): void {
       .command(`${name} <id|topic>`)
       .description(description)
       .option('-g, --group <group>', 'the worker group (required with a topic)')
-      .option('-p, --partition <number>', "the partition of the job's record (required with a topic)")
-      .option('--offset <offset>', "the offset of the job's record (required with a topic)")
+      .option('--id <text>', 'your own id for the job (with a topic)')
+      .option('-p, --partition <number>', "the partition of the job's record (with a topic and --offset)")
+      .option('--offset <offset>', "the offset of the job's record (with a topic and --partition)")
       .action((idOrTopic: string, _flags: JobFlags, command: Command) => runFor(idOrTopic, command.optsWithGlobals(), action))
   add('status', 'show the state, progress, recent errors and result of a job', status)
   add('result', 'wait for a job to finish, and print its result', result).option('--wait <duration>', 'how long to wait; default: no limit')
   add('cancel', 'cancel a job, and stop its worker if it is running; exits with status 4 if it has finished', cancel).option(
     '--free-dedupe',
-    'let another job use its --dedupe value',
+    'let another job use its --id or its --dedupe value',
   )
   add('run-now', 'end the delay or the backoff of a job; exits with status 4 if it has none', runNow)
 }
 
 /** Retries a failed job. Returns undefined if the arguments name a whole queue instead. */
 export function retryOneJob(idOrTopic: string, options: GlobalOptions & JobFlags): Promise<void> | undefined {
-  return idOrTopic.includes('~') || (options.partition ?? options.offset) !== undefined ? runFor(idOrTopic, options, retry) : undefined
+  return idOrTopic.includes('~') || (options.id ?? options.partition ?? options.offset) !== undefined
+    ? runFor(idOrTopic, options, retry)
+    : undefined
 }
 
 function runFor(idOrTopic: string, options: GlobalOptions & JobFlags, action: JobAction): Promise<void> {
@@ -50,15 +54,17 @@ function runFor(idOrTopic: string, options: GlobalOptions & JobFlags, action: Jo
   return withClient(options, (tm) => action(tm.queue(topic, { group }), job, options))
 }
 
-function jobOf(idOrTopic: string, { group, partition, offset }: JobFlags): QueueName & { readonly job: JobId | string } {
+function jobOf(idOrTopic: string, { group, id, partition, offset }: JobFlags): QueueName & { readonly job: JobId | string } {
   // A topic name cannot contain a tilde.
   if (idOrTopic.includes('~')) {
-    if ((group ?? partition ?? offset) !== undefined)
-      throw new TidemarkError('USAGE', 'a job id cannot be combined with --group, --partition or --offset')
-    return { ...asUsage(() => parseJobId(idOrTopic)), job: idOrTopic }
+    if ((group ?? id ?? partition ?? offset) !== undefined)
+      throw new TidemarkError('USAGE', 'a job id cannot be combined with --group, --id, --partition or --offset')
+    return { ...asUsage(() => queueRefOf(idOrTopic)), job: idOrTopic }
   }
-  if (group === undefined || partition === undefined || offset === undefined)
-    throw new TidemarkError('USAGE', 'name the job by its id, or by its topic with --group, --partition and --offset')
+  if (group !== undefined && id !== undefined && (partition ?? offset) === undefined)
+    return { topic: idOrTopic, group, job: asUsage(() => checkCustomId(id)) }
+  if (group === undefined || id !== undefined || partition === undefined || offset === undefined)
+    throw new TidemarkError('USAGE', 'name the job by its id, or by its topic with --group and either --id, or --partition and --offset')
   return { topic: idOrTopic, group, job: { partition: wholeNumber(partition, '--partition'), offset: wholeNumber(offset, '--offset') } }
 }
 

@@ -30,6 +30,9 @@ interface WorkFlags extends DecodeFlags {
   readonly filter: readonly string[]
   readonly perKey?: string
   readonly rate?: string
+  readonly ratePerKey?: string
+  readonly fair?: boolean
+  readonly pauseKey?: boolean
   readonly globalConcurrency?: string
   readonly rateLimitPause?: string
   readonly results?: boolean
@@ -56,8 +59,11 @@ export function addQueueWork(queue: Command): void {
     )
     .option('--per-key <count>', 'maximum number of running jobs with the same key, across all workers')
     .option('--rate <rate>', 'maximum rate of job starts across all workers, such as 60/m')
+    .option('--rate-per-key <rate>', 'maximum rate of job starts for each key, across all workers')
+    .option('--fair', 'let keys take turns, so that one backlog does not delay the others')
     .option('--global-concurrency <count>', 'maximum number of running jobs across all workers')
     .option('--rate-limit-pause <duration>', 'exit status 75 pauses the queue for all workers for this long, and uses no attempt')
+    .option('--pause-key', "with --rate-limit-pause, pause only the job's key")
     .option('--results', "store each command's standard output as the result of its job")
     .option('-n, --num <count>', 'run the command this many times, then exit; retries count too')
     .action((topic: string, program: readonly string[], flags: WorkFlags, command: Command) =>
@@ -73,17 +79,22 @@ async function work(topic: string, program: readonly string[], flags: WorkFlags,
     retry: { attempts: wholeNumber(flags.attempts, '--attempts'), backoff: durationOf(flags.backoff, '--backoff') },
     lease: durationOf(flags.lease, '--lease'),
     ordering: flags.latest ? ('latest' as const) : flags.byKey ? ('key' as const) : ('none' as const),
+    ...(flags.fair === true && { fair: true }),
     limits: {
       ...(flags.perKey !== undefined && { perKey: wholeNumber(flags.perKey, '--per-key') }),
       ...(flags.rate !== undefined && { rate: flags.rate }),
+      ...(flags.ratePerKey !== undefined && { ratePerKey: flags.ratePerKey }),
       ...(flags.globalConcurrency !== undefined && { concurrency: wholeNumber(flags.globalConcurrency, '--global-concurrency') }),
     },
   }
   const limit = flags.num === undefined ? undefined : wholeNumber(flags.num, '--num')
   if (workOptions.concurrency === 0) throw new TidemarkError('USAGE', '--concurrency must be at least 1')
+  if (flags.pauseKey === true && flags.rateLimitPause === undefined)
+    throw new TidemarkError('USAGE', '--pause-key requires --rate-limit-pause')
+  const scope = flags.pauseKey === true ? 'key' : 'queue'
   const { RateLimited } = await import('../../client/queue/rate-limited.ts')
   const rateLimited =
-    flags.rateLimitPause === undefined ? undefined : new RateLimited(durationOf(flags.rateLimitPause, '--rate-limit-pause'))
+    flags.rateLimitPause === undefined ? undefined : new RateLimited(durationOf(flags.rateLimitPause, '--rate-limit-pause'), { scope })
   if (limit === 0) return
   await withClient(options, async (tm) => {
     const decoder = await recordDecoderOf(tm, flags)

@@ -14,6 +14,7 @@ import { confirm } from '../terminal/prompt.ts'
 import { describeExisting, describeOrNote, noQueueMessage } from './missing-queue.ts'
 import { addQueueAdd } from './queue-add.ts'
 import { addQueueDead } from './queue-dead.ts'
+import { addQueueFind, statsByKey } from './queue-find.ts'
 import { addQueueJob, retryOneJob } from './queue-job.ts'
 import { addQueueReset } from './queue-reset.ts'
 import { addQueueWork } from './queue-work.ts'
@@ -34,7 +35,12 @@ export function addQueue(program: Command): void {
     .command('stats <topic>')
     .description('show job counts, totals, warnings and the expected wait for each partition')
     .requiredOption('-g, --group <group>', 'the worker group (required)')
-    .action((topic: string, { group }: { group: string }, command: Command) => stats(topic, group, command.optsWithGlobals()))
+    .option('--by-key', 'instead, show the keys with the most unfinished jobs')
+    .option('-n, --num <count>', 'with --by-key, the number of keys', '20')
+    .action((topic: string, { group, byKey, num }: { group: string; byKey?: true; num: string }, command: Command) => {
+      const options = command.optsWithGlobals<GlobalOptions>()
+      return byKey ? statsByKey({ topic, group }, wholeNumber(num, '--num'), options) : stats(topic, group, options)
+    })
   withDecodeOptions(queue.command('peek <topic>'))
     .description('show the oldest unfinished jobs without leasing them')
     .requiredOption('-g, --group <group>', 'the worker group (required)')
@@ -47,6 +53,7 @@ export function addQueue(program: Command): void {
       'run a failed job again, or exit with status 4 if it has not failed; with only a topic and a group, end the backoff of all jobs',
     )
     .option('-g, --group <group>', 'the worker group (required with a topic)')
+    .option('--id <text>', 'your own id for the failed job')
     .option('-p, --partition <number>', "the partition of the failed job's record")
     .option('--offset <offset>', "the offset of the failed job's record")
     .action((idOrTopic: string, { group }: { group?: string }, command: Command) => {
@@ -61,6 +68,7 @@ export function addQueue(program: Command): void {
     .option('--free-dedupe', 'let other jobs use the --dedupe values of the purged ones')
     .action((topic: string, { group }: { group: string }, command: Command) => purge(topic, group, command.optsWithGlobals()))
   addQueueAdd(queue)
+  addQueueFind(queue)
   addQueueJob(queue)
   addQueueReset(queue)
   addQueueWork(queue)

@@ -24,6 +24,8 @@ export interface EncodedRecord {
   readonly due?: DueTime | undefined
   /** How many of the last headers were added by tracing. */
   readonly traceHeaderCount?: number | undefined
+  /** True for a job of a transaction that is not written, because another job has its id. */
+  readonly isOmitted?: boolean
 }
 
 const NO_HEADERS: readonly HeaderEntry[] = []

@@ -1,7 +1,8 @@
-/** Implements `Queue.add` and `Transaction.add`. The jobs that are added at about the same time share one `PrepareJobs` call. */
+/** Implements `Queue.add` and `Transaction.add`. The jobs that are added at about the same time share their calls to the cluster. */
 import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
+import { formatCustomId, RESERVED_IDS_MAX } from '../../protocol/jobs/custom-ids.ts'
 import { DEPENDENCIES_MAX } from '../../protocol/jobs/job-headers.ts'
 import { formatJobId, queueOfId } from '../../protocol/jobs/job-ids.ts'
 import {
@@ -11,6 +12,7 @@ import {
   type PreparedJobs,
   partitionOfJob,
   planJob,
+  publicIdOf,
 } from '../../protocol/jobs/job-options.ts'
 import { untilAborted } from '../../protocol/retry.ts'
 import type { Duration } from '../../protocol/text/units.ts'
@@ -32,6 +34,8 @@ const KNOWN: KnownOptions<AddOptions<unknown>> = {
   key: true,
   headers: true,
   partition: true,
+  id: true,
+  priority: true,
   delay: true,
   deliverAt: true,
   dedupe: true,
@@ -43,9 +47,8 @@ const KNOWN: KnownOptions<AddOptions<unknown>> = {
 
 /** The options of other job queues, and what replaces them. */
 const ALTERNATIVES: Readonly<Record<string, string>> = {
-  jobId: 'use dedupe, and the id that add returns',
+  jobId: 'use id',
   deduplication: 'use dedupe',
-  priority: 'use one topic per priority, and tm.work',
   attempts: 'use the retry option of work',
   backoff: 'use the retry option of work',
 }
@@ -61,13 +64,15 @@ export interface AdderHost {
 export interface BuiltJob {
   readonly token: string
   readonly record: EncodedRecord
+  /** True if another job has the custom id, so that the record must not be written. */
+  readonly isTaken?: boolean
 }
 
 interface Entry {
   readonly job: CheckedJob
   readonly record: EncodedRecord | Promise<EncodedRecord>
-  /** The ids of the earlier jobs in the same transaction. Undefined outside a transaction. */
-  readonly unwritten: ReadonlySet<string> | undefined
+  /** The generated ids of the earlier jobs in the same transaction, by these and by their custom ids. Undefined outside a transaction. */
+  readonly unwritten: ReadonlyMap<string, string> | undefined
 }
 
 interface Waiting extends Entry {
@@ -91,6 +96,8 @@ export class JobAdder {
   /** The topic whose queue `PrepareJobs` has created, and when (monotonic) to repeat the call. */
   #created: { readonly topicId: Buffer; readonly repeatAtMs: number } | undefined
   #lastNowMs = 0
+  /** True if the node's clock can be advanced, so that only the node knows when a job expires. */
+  #isTestNode = false
 
   constructor(client: ClusterClient, ref: TopicRef<unknown, unknown>, group: string, host: AdderHost) {
     this.#client = client
@@ -102,20 +109,26 @@ export class JobAdder {
   async add(value: unknown, options: AddOptions<unknown>, extra: readonly unknown[]): Promise<string> {
     const entry = this.#entryOf(value, options, extra, undefined)
     const topic = this.#ref.name
-    return this.#build(entry, options.signal, async ({ token, record: { key, value: bytes, headers, partition, due } }) => {
+    return this.#build(entry, options.signal, async ({ token, isTaken, record: { key, value: bytes, headers, partition, due } }) => {
+      const { customId } = entry.job
+      if (isTaken === true) return formatCustomId({ topic, group: this.#group }, customId as string)
       const record = { key, value: bytes, headers, partition, ...(due && { deliverAt: due.atMs, [EXACT_DUE]: due }) }
       const receipt = await this.#host.send(topic, record as OutgoingRecord<Buffer, Buffer>, options.signal)
-      return formatJobId({ topic, group: this.#group, partition: partition ?? receipt.partition, token, offset: Number(receipt.offset) })
+      const job = { topic, group: this.#group, partition: partition ?? receipt.partition, token, offset: Number(receipt.offset) }
+      return publicIdOf(job, customId)
     })
   }
 
-  /** Builds the record of a job without sending it. `unwritten` has the ids of the transaction's earlier jobs. */
-  forTransaction(value: unknown, options: AddOptions<unknown>, extra: readonly unknown[], unwritten: ReadonlySet<string>) {
+  /** Builds the record of a job without sending it. See `Entry` for `unwritten`. */
+  forTransaction(value: unknown, options: AddOptions<unknown>, extra: readonly unknown[], unwritten: ReadonlyMap<string, string>) {
     const topic = this.#ref.name
-    const built = this.#build(this.#entryOf(value, options, extra, unwritten), options.signal, async ({ token, record }) => ({
-      id: formatJobId({ topic, group: this.#group, partition: record.partition as number, token }),
-      record,
-    }))
+    const entry = this.#entryOf(value, options, extra, unwritten)
+    const built = this.#build(entry, options.signal, async ({ token, record, isTaken }) => {
+      const job = { topic, group: this.#group, partition: record.partition as number, token }
+      const id = publicIdOf(job, entry.job.customId)
+      if (isTaken === true || unwritten.has(id)) return { id, record: { ...record, isOmitted: true } }
+      return { id, generatedId: formatJobId(job), record }
+    })
     return { topic, built, deliveryTimeout: this.#host.deliveryTimeout }
   }
 
@@ -127,7 +140,8 @@ export class JobAdder {
       const { key, headers, partition } = options
       const nowMs = this.#client.runtime.clock.now()
       const given = { key, value, headers, partition } as OutgoingRecord<unknown, unknown>
-      const job = checkJobOptions(options, nowMs)
+      const checked = checkJobOptions(options, { topic: this.#ref.name, group: this.#group }, nowMs)
+      const job = unwritten === undefined ? checked : { ...checked, after: checked.after.map((id) => unwritten.get(id) ?? id) }
       checkRecords(this.#ref, given)
       return { job, record: withOwnBytes([encodeRecord(this.#client, this.#ref, given, nowMs)], [given])[0] as Entry['record'], unwritten }
     } catch (error) {
@@ -139,7 +153,8 @@ export class JobAdder {
   #build<Result>(entry: Entry, signal: AbortSignal | undefined, use: (built: BuiltJob) => Promise<Result>): Promise<Result> {
     const lane = this.#lanes[entry.job.after.length > 0 ? 'dependent' : 'plain']
     const info = this.#client.lastKnownTopic(this.#ref.name)
-    if (lane.length === 0 && info !== undefined && !(entry.record instanceof Promise) && !this.#needsCall(entry, info)) {
+    const isFirst = lane.length === 0 && entry.job.customId === undefined
+    if (isFirst && info !== undefined && !(entry.record instanceof Promise) && !this.#needsCall(entry, info)) {
       this.#keepQueue()
       return use(this.#complete(entry, entry.record, info, undefined))
     }
@@ -168,6 +183,7 @@ export class JobAdder {
 
   #needsCall({ job, unwritten }: Entry, { topicId }: TopicInfo): boolean {
     if (this.#created?.topicId.equals(topicId) !== true || job.due !== undefined) return true
+    if (this.#isTestNode && job.expiresFromNow) return true
     const isAnnounced = (id: string): boolean =>
       this.#client.runtime.clock.monotonic() - (this.#announcedMs.get(queueOfId(id)) ?? Number.NEGATIVE_INFINITY) < HOLD_CACHE_MS
     return job.after.some((id) => unwritten?.has(id) !== true || !isAnnounced(id))
@@ -179,17 +195,37 @@ export class JobAdder {
     await Promise.resolve()
     while (lane.length > 0) {
       let count = 0
-      const end = lane.findIndex(({ job }) => (count += job.after.length) > DEPENDENCIES_MAX)
+      const end = lane.findIndex(({ job }, at) => (count += job.after.length) > DEPENDENCIES_MAX || at === RESERVED_IDS_MAX)
       const entries = lane.slice(0, end < 0 ? lane.length : end)
       const ready = this.#prepare(entries)
+      const built = new Map<Waiting, BuiltJob>()
       for (const entry of entries)
         try {
           const { info, prepared } = await ready
-          entry.proceed(this.#complete(entry, await entry.record, info, prepared))
+          built.set(entry, this.#complete(entry, await entry.record, info, prepared))
         } catch (error) {
           entry.reject(withOutcome(TidemarkError.from(error), 'failed'))
         }
+      await this.#reserveIds(built)
+      for (const [entry, job] of built) entry.proceed(job)
       lane.splice(0, entries.length)
+    }
+  }
+
+  /** Marks the jobs whose custom ids are taken. If the call fails, rejects and removes all jobs with such ids. */
+  async #reserveIds(built: Map<Waiting, BuiltJob>): Promise<void> {
+    const custom = [...built].filter(([{ job }]) => job.customId !== undefined)
+    if (custom.length === 0) return
+    const jobs = custom.map(([{ job }, { token, record }]) => ({
+      id: job.customId as string,
+      token,
+      partition: record.partition as number,
+    }))
+    try {
+      const { taken } = await this.#client.call('reserveJobIds', { topic: this.#ref.name, group: this.#group, jobs })
+      for (const [entry, job] of taken.map((index) => custom[index] as [Waiting, BuiltJob])) built.set(entry, { ...job, isTaken: true })
+    } catch (error) {
+      for (const [entry] of custom) if (built.delete(entry)) entry.reject(withOutcome(TidemarkError.from(error), 'failed'))
     }
   }
 
@@ -211,14 +247,15 @@ export class JobAdder {
         else dependencies.add(id)
     }
     const request = { topic, group: this.#group, dependencies: [...dependencies], unwritten: [...queues.values()], delayMs }
-    const { nowMs, refused, delayed, partitionCount } = await client.call('prepareJobs', request)
+    const { nowMs, refused, generatedIds, advancedMs, partitionCount } = await client.call('prepareJobs', request)
     const info = partitionCount === known.partitions.length ? known : await client.refresh(topic)
     const errors = new Map(refused.flatMap(({ id, error }) => (error ? [[id, fromErrorDetail(error, 'failed')] as const] : [])))
     for (const [queue, id] of queues) if (!errors.has(id)) this.#announcedMs.set(queue, clock.monotonic())
     this.#created = { topicId: info.topicId, repeatAtMs: clock.monotonic() + PREPARE_INTERVAL_MS }
     // Jobs with the same delay stay in order if the next call reaches a node whose clock is slightly behind.
     if (nowMs > this.#lastNowMs || nowMs < this.#lastNowMs - CLOCK_SKEW_MAX_MS) this.#lastNowMs = nowMs
-    return { info, prepared: { nowMs: this.#lastNowMs, errors, delayed: new Set(delayed) } }
+    this.#isTestNode = advancedMs !== undefined
+    return { info, prepared: { nowMs: this.#lastNowMs, errors, generatedIds: new Map(Object.entries(generatedIds)), advancedMs } }
   }
 
   #complete({ job, unwritten }: Entry, record: EncodedRecord, info: TopicInfo, prepared: PreparedJobs | undefined): BuiltJob {

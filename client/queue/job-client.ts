@@ -1,6 +1,7 @@
 /** Implements the methods of `Queue` that are about one job. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JobState, type JobStatus as JobStatusMessage } from '../../protocol/gen/tidemark/v1/jobs.ts'
+import { parseCustomId, qualifiedId, queueRefOf } from '../../protocol/jobs/custom-ids.ts'
 import { parseJobId } from '../../protocol/jobs/job-ids.ts'
 import { isFinalState, JOB_STATE_NAMES, type JobStateName, missingResultError, reasonWithCause } from '../../protocol/jobs/job-states.ts'
 import { type Duration, parseDuration } from '../../protocol/text/units.ts'
@@ -108,7 +109,7 @@ export class JobClient<Result> {
     const { partition, offset, id } = this.#check(job)
     const request = { ...this.#queue, partition, ...selectJobs([id ?? offset]), maxWaitMs: 0, finishedOnly: false, listsDependencies: true }
     const [status] = (await this.#client.call('describeJobs', request, { signal })).jobs as [JobStatusMessage]
-    return withJson(await this.#decode(partition, status))
+    return withJson(await this.#decode(partition, status, id))
   }
 
   async result(job: JobId | string, options: ResultOptions): Promise<Result> {
@@ -117,8 +118,9 @@ export class JobClient<Result> {
     const { timeout, onProgress, signal } = options
     const timeoutMs = timeout === undefined ? undefined : parseDuration(timeout, 'timeout')
     const waitOptions = { timeoutMs, onProgress, signal, onWarning: (message: string) => this.#warn(message, options) }
-    const status = await jobPollsOf(this.#client, { ...this.#queue, partition }).finished(id ?? offset, waitOptions)
-    const decoded = await this.#decode(partition, status)
+    const polled = parseCustomId(id) === undefined ? id : await this.#generatedIdOf(id as string, signal)
+    const queue = { ...this.#queue, partition: polled === undefined ? partition : parseJobId(polled).partition }
+    const decoded = await this.#decode(queue.partition, await jobPollsOf(this.#client, queue).finished(polled ?? offset, waitOptions), id)
     // A job with an id is recorded as completed even if its worker reports no results.
     const state = this.#expectsResults && decoded.state === 'completed' && decoded.reason !== '' ? 'finished' : decoded.state
     const error = missingResultError(id ?? { ...this.#queue, partition, offset }, { state, reason: decoded.reason })
@@ -165,14 +167,22 @@ export class JobClient<Result> {
     return (await this.#client.call('runJobNow', { ...this.#queue, ...this.#check(job) }, options)).applied
   }
 
+  /** Waits are shared by partition, which a custom id does not name. */
+  async #generatedIdOf(id: string, signal: AbortSignal | undefined): Promise<string> {
+    const request = { ...this.#queue, partition: 0, ...selectJobs([id]), maxWaitMs: 0, finishedOnly: false, omitsResults: true }
+    const [status] = (await this.#client.call('describeJobs', request, { signal })).jobs as [JobStatusMessage]
+    await this.#decode(0, status, id)
+    return status.id as string
+  }
+
   #warn(message: string, { onWarning }: CancelJobOptions): void {
     const { topic, group } = this.#queue
     if (onWarning === undefined) this.#client.warnings.warn('TIDEMARK_UNKNOWN_GROUP', `queue ${topic} of group ${group}`, message)
     else onWarning(message)
   }
 
-  async #decode(partition: number, job: JobStatusMessage): Promise<JobStatus<Result>> {
-    const { offset, attempts, progress, result, stack, cause, finishedMs, warning, id, waitingFor, duplicateOf } = job
+  async #decode(partition: number, job: JobStatusMessage, id: string | undefined): Promise<JobStatus<Result>> {
+    const { offset, attempts, progress, result, stack, cause, finishedMs, warning, waitingFor, duplicateOf } = job
     const [state, reason] = [JOB_STATE_NAMES[job.state] ?? 'finished', reasonWithCause(job)]
     if (state === 'unknown') throw missingResultError(id ?? { ...this.#queue, partition, offset }, { state, reason }) as TidemarkError
     const decoded = result && (await decodeField(this.#codec, result, this.#client, this.#queue.topic, partition, { offset }, 'result'))
@@ -194,13 +204,14 @@ export class JobClient<Result> {
 
   /** Whether the id names a job of this queue. */
   owns(id: string): boolean {
-    const { topic, group } = parseJobId(id)
+    const { topic, group } = queueRefOf(id)
     return topic === this.#queue.topic && group === this.#queue.group
   }
 
   #check(job: JobId | string): { readonly partition: number; readonly offset: number; readonly id?: string } {
     if (typeof job === 'string') {
-      if (this.owns(job)) return { partition: parseJobId(job).partition, offset: 0, id: job }
+      const id = qualifiedId(this.#queue, job)
+      if (this.owns(id)) return { partition: queueRefOf(id).partition ?? 0, offset: 0, id }
       throw new TidemarkError('USAGE', `the job ${job} is not in the queue of group ${this.#queue.group} on topic ${this.#queue.topic}`)
     }
     const { topic = this.#queue.topic, partition, offset: given } = job ?? {}

@@ -1,6 +1,6 @@
 /** Builds the job objects that the application receives, for all kinds of workers. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { formatJobId } from '../../protocol/jobs/job-ids.ts'
+import { publicIdOf } from '../../protocol/jobs/job-options.ts'
 import { StoredMessage } from '../consumer/messages.ts'
 import { JOB_CLIENTS } from './job-client.ts'
 import type { Lease } from './lease.ts'
@@ -16,6 +16,7 @@ const NO_DEPENDENCIES: readonly string[] = Object.freeze([])
 export class DeliveredJob<K, V> extends StoredMessage<K, V> implements RunningJob<K, V> {
   readonly attempt: number
   declare readonly id?: string
+  declare readonly customId?: string
   readonly #lease: Lease
   readonly #worker: Worker
   #progress: RunningJob<K, V>['progress'] | undefined
@@ -27,7 +28,9 @@ export class DeliveredJob<K, V> extends StoredMessage<K, V> implements RunningJo
     this.attempt = lease.attempt
     this.#lease = lease
     this.#worker = worker
-    if (options?.token !== undefined) this.id = formatJobId({ topic, group, partition, token: options.token, offset: record.offset })
+    if (options?.token !== undefined)
+      this.id = publicIdOf({ topic, group, partition, token: options.token, offset: record.offset }, options.customId)
+    if (options?.customId !== undefined) this.customId = options.customId
   }
 
   get progress(): RunningJob<K, V>['progress'] {

@@ -1,4 +1,4 @@
-/** Queue administration: describe, peek, retry, purge, reset and delete. */
+/** Queue administration: describe, peek, find, retry, purge, reset and delete. */
 import { emptyMessage } from '../../protocol/grpc/empty-message.ts'
 import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -14,7 +14,7 @@ import { fromRecordMessage } from '../../protocol/records/record-message.ts'
 import { parseTime, type Time } from '../../protocol/text/times.ts'
 import { allOf } from '../../runtime/concurrently.ts'
 import { Attempts, change } from '../admin/changes.ts'
-import { checkObjects } from '../arguments.ts'
+import { argumentError, checkObjects } from '../arguments.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { StoredMessage } from '../consumer/messages.ts'
 import { checkCall, checkKnown, type KnownOptions } from '../known-options.ts'
@@ -22,6 +22,7 @@ import { callLeader, partitionError } from '../leader-calls.ts'
 import type { Message } from '../types.ts'
 import { DeadLetterAdmin } from './dead-letter-admin.ts'
 import { type JobStatus, retryFieldsOf } from './job-client.ts'
+import { type FindJobsOptions, type FoundJob, findJobs, type KeyBacklog, largestBacklogs } from './job-finder.ts'
 import { checkQueueName } from './settings.ts'
 import type { QueueName } from './types.ts'
 import { withJson } from '../json-form.ts'
@@ -164,6 +165,23 @@ export class QueueAdmin {
     const statuses = offsets.length === 0 ? [] : (await this.#client.call('describeJobs', request, { signal })).jobs
     const retries = new Map(statuses.map((status) => [status.offset, retryFieldsOf(status)]))
     return jobs.map((job) => Object.assign(peekedOf(topic, partition, job), retries.get(job.offset)))
+  }
+
+  /** Returns the waiting, delayed, running and failed jobs of a key. It reads the records of all unfinished jobs of the queues. */
+  async find(options: FindJobsOptions): Promise<FoundJob[]> {
+    checkKnown(options, { key: true, topic: true, group: true, signal: true }, 'queues.find')
+    const { key, ...selection } = options
+    if (typeof key !== 'string' && !ArrayBuffer.isView(key)) throw argumentError('the key', key, 'a string or bytes')
+    const queues = new Map((await this.describe(selection)).map(({ topic, group }) => [`${topic} ${group}`, { topic, group }]))
+    return findJobs(this.#client, [...queues.values()], options, options.topic === undefined)
+  }
+
+  /** Returns the `max` keys (default 20) with the most unfinished jobs, largest first. It reads the records of all unfinished jobs. */
+  async backlogsByKey(queue: QueueName, options: { readonly max?: number; readonly signal?: AbortSignal } = {}): Promise<KeyBacklog[]> {
+    checkKnown(options, { max: true, signal: true }, 'queues.backlogsByKey')
+    const { max = 20, signal } = options
+    checkWholeNumbers({ max })
+    return largestBacklogs(this.#client, checkQueueName(queue), max, signal)
   }
 
   /** Ends the backoff of all delayed jobs, and a pause after `RateLimited`. Use it after fixing the cause of their failure. */

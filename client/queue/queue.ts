@@ -1,5 +1,6 @@
 /** Reads a topic as a queue: each record is a job that is leased to one worker of the group at a time. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { checkCustomId, formatCustomId } from '../../protocol/jobs/custom-ids.ts'
 import { Filter } from '../../protocol/records/filter.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { cancelled } from '../../protocol/retry.ts'
@@ -195,6 +196,11 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
   add(value: Addable<V> | null, options?: AddOptions<Addable<K>>): Promise<string>
   add(value: unknown, options: AddOptions = {}, ...extra: unknown[]): Promise<string> {
     return this.#adder.add(value, options, extra)
+  }
+
+  /** The id that `add` returns for a job with the `id` option. Other queues need it for `after`, and this one accepts both. */
+  idOf(customId: string): string {
+    return formatCustomId({ topic: this.#ref.name, group: this.group }, checkCustomId(customId))
   }
 
   /** Returns the state of a job, with its progress or its result. `job` is an id, the receipt of `send`, or a partition and an offset. */

@@ -10,7 +10,7 @@ import { AckEnlistment } from './ack-enlistment.ts'
 import { DeliveredJob } from './job.ts'
 import { encodeResult } from './job-output.ts'
 import type { Lease } from './lease.ts'
-import { leaseMs, pauseMs, retryDelayMs, type ReceiveSettings, type WorkerSettings } from './settings.ts'
+import { leaseMs, pauseMs, pauseOutcome, retryDelayMs, type ReceiveSettings, type WorkerSettings } from './settings.ts'
 import type { ReceivedJob } from './types.ts'
 import { Worker } from './worker.ts'
 import { checkKnown } from '../known-options.ts'
@@ -169,8 +169,8 @@ export class ReceiveSession<K, V> {
         return settle(JobOutcome.REJECT, { reason: reasonOf(reason) })
       },
       release: () => settle(JobOutcome.RETURN),
-      rateLimited: async (pause) => {
-        const settled = this.#worker.rateLimited(lease, pauseMs(pause))
+      rateLimited: async (pause, options) => {
+        const settled = this.#worker.rateLimited(lease, pauseOutcome(options), pauseMs(pause))
         this.#unsettled.delete(lease)
         return settled
       },

@@ -86,8 +86,8 @@ export class RequestScheduler {
 
   /** False under a rate limit, where prefetched jobs would start in a burst, and under a concurrency limit, which they would use up. */
   get mayPrefetch(): boolean {
-    const { startIntervalMs, concurrency } = this.#settings.limits
-    return startIntervalMs === 0 && concurrency === 0 && !this.isSaturated
+    const { startIntervalMs, keyIntervalMs = 0, concurrency } = this.#settings.limits
+    return startIntervalMs === 0 && keyIntervalMs === 0 && concurrency === 0 && !this.isSaturated
   }
 
   /** The settlements that the nodes have not confirmed yet. */
@@ -194,8 +194,8 @@ export class RequestScheduler {
     let capacity = isRunning && this.pausingCount === 0 ? Math.max(0, this.#events.capacity() - this.#expectedCount) : 0
     // A busy worker ends its long polls under a low rate limit or a concurrency limit. It would release their jobs, and other workers would
     // lose those starts.
-    const { startIntervalMs, concurrency } = this.#settings.limits
-    if (startIntervalMs >= MIN_POLL_MS || concurrency > 0 || this.isSaturated) this.endPollsIfBusy()
+    const { startIntervalMs, keyIntervalMs = 0, concurrency } = this.#settings.limits
+    if (Math.max(startIntervalMs, keyIntervalMs) >= MIN_POLL_MS || concurrency > 0 || this.isSaturated) this.endPollsIfBusy()
     // Requests under a retired id lease no jobs.
     for (const one of this.#partitions)
       if (one.isFree && one.nextHolder !== one.holder && (isRunning || !one.isSettled)) this.#send(one, 0, false)

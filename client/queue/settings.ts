@@ -1,5 +1,6 @@
 /** Parses and validates the options of queues. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { JobOutcome } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { Filter } from '../../protocol/records/filter.ts'
 import { validateGroupId } from '../../protocol/naming/names.ts'
 import { type JobLimits, ORDERINGS, type Ordering, PAUSE_MAX_MS, parseLimits, WEIGHT_MAX } from '../../protocol/jobs/queue-policy.ts'
@@ -7,7 +8,16 @@ import { type Duration, formatDuration, parseDuration } from '../../protocol/tex
 import { argumentError, showNumber } from '../arguments.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import type { Codec } from '../topic.ts'
-import type { BatchOptions, PriorityOptions, QueueName, QueueOptions, ReceiveOptions, RetryOptions, WorkOptions } from './types.ts'
+import type {
+  BatchOptions,
+  PauseOptions,
+  PriorityOptions,
+  QueueName,
+  QueueOptions,
+  ReceiveOptions,
+  RetryOptions,
+  WorkOptions,
+} from './types.ts'
 
 /** The settings that a worker sends with each request. */
 export interface LeaseSettings {
@@ -65,6 +75,7 @@ const KNOWN_WORK: KnownOptions<WorkOptions> = {
   concurrency: true,
   ordering: true,
   limits: true,
+  fair: true,
   retry: true,
   lease: true,
   timeout: true,
@@ -77,6 +88,7 @@ const KNOWN_RECEIVE: KnownOptions<ReceiveOptions> = {
   max: true,
   ordering: true,
   limits: true,
+  fair: true,
   attempts: true,
   lease: true,
   onWarning: true,
@@ -170,6 +182,12 @@ export function pauseMs(duration: Duration): number {
   return within(parseDuration(typeof duration === 'number' ? duration : String(duration), name), 0, PAUSE_MAX_MS, name)
 }
 
+/** The settlement that starts a pause. Throws `USAGE` for an unknown scope. */
+export function pauseOutcome({ scope = 'queue' }: PauseOptions = {}): JobOutcome {
+  checkChoice(scope, ['queue', 'key'], 'scope')
+  return scope === 'key' ? JobOutcome.KEY_RATE_LIMITED : JobOutcome.RATE_LIMITED
+}
+
 function leaseSettings(options: WorkOptions | ReceiveOptions, attempts: number | undefined, attemptsName: string): LeaseSettings {
   const { ordering = 'none', lease = '30s' } = options
   checkChoice(ordering, ORDERINGS, 'ordering')
@@ -177,7 +195,7 @@ function leaseSettings(options: WorkOptions | ReceiveOptions, attempts: number |
     leaseMs: leaseMs(lease, 'lease'),
     attemptsMax: count(attempts ?? 5, attemptsName, ATTEMPTS_MAX),
     ordering,
-    limits: parseLimits(options.limits, ordering, 'USAGE'),
+    limits: parseLimits(options, ordering, 'USAGE'),
   }
 }
 

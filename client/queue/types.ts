@@ -10,6 +10,8 @@ export interface Job<K, V> extends Message<K, V> {
   readonly attempt: number
   /** The id that `add` has returned. Absent if the record was sent in another way, or was redriven. */
   readonly id?: string
+  /** The `id` option of `add`, if the job has one. */
+  readonly customId?: string
 }
 
 /** A job that this worker is processing. */
@@ -49,8 +51,8 @@ export interface ReceivedJob<K, V, Result = unknown> extends RunningJob<K, V> {
   reject(reason?: string | Error): Promise<void>
   /** Returns the job to the queue without using an attempt, for example during a shutdown. */
   release(): Promise<void>
-  /** Like `release`, and pauses the queue for all workers, for at most one day. */
-  rateLimited(pause: Duration): Promise<void>
+  /** Like `release`, and pauses the queue or the job's key for all workers, for at most one day. */
+  rateLimited(pause: Duration, options?: PauseOptions): Promise<void>
   /** Makes the lease expire `duration` from now. */
   extend(duration: Duration): Promise<void>
 }
@@ -89,6 +91,14 @@ export interface QueueLimits {
   readonly perKey?: number
   /** Maximum rate of job starts over all partitions, such as `'10/s'`, `'60/m'` or `'100/15m'`. Starts are spaced evenly. */
   readonly rate?: string
+  /** Maximum rate of job starts for each key, in the format of `rate`. Jobs without a key are not limited. */
+  readonly ratePerKey?: string
+}
+
+/** The options of a pause after a rate limit. */
+export interface PauseOptions {
+  /** `queue` (default) pauses all jobs, and `key` only those with the key of the rate-limited job. */
+  readonly scope?: 'queue' | 'key'
 }
 
 /** The retry policy. Durations are milliseconds or strings such as `'10s'`. */
@@ -113,6 +123,8 @@ interface TakingOptions {
   readonly ordering?: 'none' | 'key' | 'latest'
   /** Concurrency and rate limits across all workers. */
   readonly limits?: QueueLimits
+  /** Makes keys take turns, so that one key's backlog does not delay the others. A limit per key implies it. */
+  readonly fair?: boolean
   /** The time until the jobs of an unresponsive worker are redelivered: 1 s to 12 h. Default 30 s. */
   readonly lease?: Duration
   /** Called if the workers of the group disagree on `ordering`. Default: a process warning, which Node prints to standard error. */

@@ -20,7 +20,7 @@ import { encodeResult } from './job-output.ts'
 import type { Lease } from './lease.ts'
 import { RateLimited } from './rate-limited.ts'
 import { Reject } from './reject.ts'
-import type { WorkerSettings, WorkSettings } from './settings.ts'
+import { pauseOutcome, type WorkerSettings, type WorkSettings } from './settings.ts'
 import type { Job, RunningJob, WorkOptions } from './types.ts'
 import { Worker } from './worker.ts'
 
@@ -266,7 +266,7 @@ export class WorkSession<K, V> {
   #onFailure(lease: Lease, job: Job<K, V>, error: unknown): void {
     const cause: unknown = lease.isAborted ? lease.signal.reason : error
     if (cause instanceof Reject) this.#settleFailure(lease, job, JobOutcome.REJECT, error)
-    else if (cause instanceof RateLimited) this.#settle(lease, job, JobOutcome.RATE_LIMITED, cause.pauseMs)
+    else if (cause instanceof RateLimited) this.#settle(lease, job, pauseOutcome(cause), cause.pauseMs)
     else if (cause instanceof HandlerUnavailable) this.#worker.release(lease)
     else if (this.#closing !== undefined && isInterruption(cause, this.#stopReason)) this.#worker.releaseInterrupted(lease)
     else if (TidemarkError.is(cause) && cause.code === 'REGISTRY_UNAVAILABLE')
@@ -353,8 +353,8 @@ export class WorkSession<K, V> {
   /** Reports the outcome of a job to the node. Does not wait for the response, so the next handler can start immediately. */
   #settle(lease: Lease, job: Job<K | Buffer, V | Buffer>, outcome: JobOutcome, afterMs = 0, reason = ''): void {
     const settled =
-      outcome === JobOutcome.RATE_LIMITED
-        ? this.#worker.rateLimited(lease, afterMs)
+      outcome === JobOutcome.RATE_LIMITED || outcome === JobOutcome.KEY_RATE_LIMITED
+        ? this.#worker.rateLimited(lease, outcome, afterMs)
         : this.#worker.settle(lease, outcome, { afterMs, reason })
     // The span includes the acknowledgement, which reveals whether the lease was lost.
     if (outcome === JobOutcome.DONE) lease.operation?.follow(settled).catch(() => {})

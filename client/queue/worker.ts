@@ -226,9 +226,9 @@ export class Worker {
     return promise
   }
 
-  /** Releases a rate-limited job and the prefetched ones, and pauses the queue. No job starts until the node has responded. */
-  async rateLimited(lease: Lease, pauseMs: number): Promise<void> {
-    const settled = this.settle(lease, JobOutcome.RATE_LIMITED, { afterMs: pauseMs })
+  /** Releases a rate-limited job and the prefetched ones, and pauses the queue or the key. No job starts until the node has responded. */
+  async rateLimited(lease: Lease, outcome: JobOutcome, pauseMs: number): Promise<void> {
+    const settled = this.settle(lease, outcome, { afterMs: pauseMs })
     const workers = this.pausesWith ?? [this]
     for (const worker of workers)
       if (worker.#requests.pausingCount++ === 0)

@@ -38,7 +38,7 @@ export class TransactionBuffer implements Transaction {
   #pending: Promise<void> | undefined
   #failure: TidemarkError | undefined
   #isClosed = false
-  #jobIds: Set<string> | undefined
+  #jobIds: Map<string, string> | undefined
   #deliveryTimeoutMs: number | undefined
 
   /** Without `sendAhead`, exceeding `limitBytes` fails the transaction. */
@@ -124,7 +124,7 @@ export class TransactionBuffer implements Transaction {
       if (this.#failure !== undefined) throw this.#failure
       const adder = ADDERS.get(queue)
       if (adder === undefined) throw new TidemarkError('USAGE', 'the first argument of tx.add must be a queue from tm.queue()')
-      this.#jobIds ??= new Set()
+      this.#jobIds ??= new Map()
       const { topic, built, deliveryTimeout } = adder.forTransaction(value, options, extra, this.#jobIds)
       if (deliveryTimeout !== undefined)
         this.#deliveryTimeoutMs = Math.min(
@@ -132,8 +132,8 @@ export class TransactionBuffer implements Transaction {
           this.#deliveryTimeoutMs ?? Number.POSITIVE_INFINITY,
         )
       await this.#submitTraced(topic, [built.then(({ record }) => record)])
-      const { id } = await built
-      this.#jobIds.add(id)
+      const { id, generatedId } = await built
+      if (generatedId !== undefined) this.#jobIds.set(id, generatedId).set(generatedId, generatedId)
       return id
     } catch (error) {
       throw this.#fail(error)
@@ -189,7 +189,10 @@ export class TransactionBuffer implements Transaction {
   async #addLater(topic: string, encoding: readonly (EncodedRecord | Promise<EncodedRecord>)[]): Promise<void> {
     const [encoded] = await Promise.all([Promise.all(encoding.map(async (record) => record)), this.#pending])
     if (this.#failure !== undefined) throw this.#failure
-    await this.#add(topic, encoded)
+    await this.#add(
+      topic,
+      encoded.filter(({ isOmitted }) => isOmitted !== true),
+    )
   }
 
   /** Makes `fill` and later sends wait for `added`. The result may be ignored, because `fill` also reports its rejection. */

@@ -16,6 +16,20 @@ export function placeOfJob(id: string): JobPlace | undefined {
   }
 }
 
+/** The qualified form of an id that an application has chosen (`protocol/jobs/custom-ids.ts`). Undefined for any other id. */
+export function customIdOf(id: string, current: QueueName): (QueueName & { readonly id: string }) | undefined {
+  if (id !== '' && !id.startsWith('j~'))
+    return { ...current, id: ['j', current.topic, escaped(current.group), 'id', escaped(id)].join('~') }
+  const queue = /^j~[^~]+~[^~]+~id~/.test(id) ? placeOfJob(id.replace(/~id~[^~]*$/, '~0~')) : undefined
+  return queue && { topic: queue.topic, group: queue.group, id }
+}
+
+function escaped(text: string): string {
+  return text.replaceAll(/[^\w-]+/g, (part) =>
+    Array.from(new TextEncoder().encode(part), (byte) => `.${byte.toString(16).padStart(2, '0')}`).join(''),
+  )
+}
+
 type WithHeaders = Pick<Message, 'headers'>
 
 /** The text of the header `tidemark-NAME`, or an empty string. */
@@ -31,10 +45,7 @@ export function idOfJob(
   const [, token = '', owner] = /^((?:a|[dt][\da-z]{9})[\w-]{12})~(.*)$/.exec(headerOf(record, 'job-id')) ?? []
   const position = token.startsWith('a') ? [record.offset] : []
   if (owner !== topic || position.includes(undefined) || headerOf(record, 'dead-count') !== '') return undefined
-  const escaped = group.replaceAll(/[^\w-]+/g, (text) =>
-    Array.from(new TextEncoder().encode(text), (byte) => `.${byte.toString(16).padStart(2, '0')}`).join(''),
-  )
-  return ['j', topic, escaped, record.partition, token, ...position].join('~')
+  return ['j', topic, escaped(group), record.partition, token, ...position].join('~')
 }
 
 /** Undefined unless the job was added with a delay. */

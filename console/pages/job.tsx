@@ -3,7 +3,7 @@ import type { ComponentChildren } from 'preact'
 import { useLayoutEffect, useState } from 'preact/hooks'
 import { clusterNow } from '../api/clock.ts'
 import { contentsOf } from '../api/decoding.ts'
-import { dependenciesOf, dueMsOf, headerOf, idOfJob, placeOfJob } from '../api/job-ids.ts'
+import { customIdOf, dependenciesOf, dueMsOf, headerOf, idOfJob, placeOfJob } from '../api/job-ids.ts'
 import {
   canResume,
   describeJob,
@@ -44,6 +44,7 @@ export function JobLookup({ name, route: { query } }: { readonly name: QueueName
   }
   const isPosition = id === '' && /^\d{1,9}$/.test(partition) && /^\d{1,15}$/.test(offset)
   const job = isPosition ? { ...name, partition, offset } : place && { ...name, partition, id }
+  const custom = customIdOf(id, name)
   return (
     <>
       <form class="bar lookup" onSubmit={submit}>
@@ -52,7 +53,9 @@ export function JobLookup({ name, route: { query } }: { readonly name: QueueName
         <TextField label="Offset" value={typed.offset} onValue={(text) => setTyped({ ...typed, id: '', offset: text })} />
         <button type="submit">Show</button>
       </form>
-      {job === undefined ? (
+      {custom !== undefined ? (
+        <JobWithCustomId key={custom.id} job={custom} />
+      ) : job === undefined ? (
         <p class="hint">
           {id !== '' && 'This is not a job id. '}Enter the id of the job, or the partition and the offset of its record as whole numbers.
         </p>
@@ -65,8 +68,17 @@ export function JobLookup({ name, route: { query } }: { readonly name: QueueName
 
 /** The page of a job, in the queue that its id names. */
 function hrefOfJob(id: string, current: QueueName): string {
-  const { topic, group } = placeOfJob(id) ?? current
+  const { topic, group } = placeOfJob(id) ?? customIdOf(id, current) ?? current
   return hrefOf(['queues', topic, group], { tab: 'job', id })
+}
+
+function JobWithCustomId({ job }: { readonly job: QueueName & { readonly id: string } }) {
+  const { value, error } = useLoaded((signal) => describeJob({ ...job, partition: '0' }, signal), [])
+  const { id = '' } = value ?? {}
+  const place = placeOfJob(id)
+  if (place !== undefined) return <Job key={id} job={{ ...place, id }} letterPosition="" />
+  if (error !== undefined) return <Problem error={error} />
+  return value === undefined ? <Loading /> : <p class="hint">No job of this queue has this id, or its outcome is no longer kept.</p>
 }
 
 function Job({ job, letterPosition }: { readonly job: JobName; readonly letterPosition: string }) {

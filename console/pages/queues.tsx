@@ -8,6 +8,7 @@ import { count, span } from '../parts/format.ts'
 import { Head, Loading, type Tone, Problem, State, Tabs } from '../parts/notices.tsx'
 import { hrefOf, type Route } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
+import { FindJobs } from './find-jobs.tsx'
 import { Schedules } from './schedules.tsx'
 
 function countColumn(title: string, value: (queue: Queue) => number): Column<Queue> {
@@ -59,15 +60,22 @@ export function QueuesPage({ route }: { readonly route: Route }) {
   const tab = route.query.get('tab') ?? 'queues'
   const tabs = [
     { name: 'queues', title: 'Queues', href: hrefOf(['queues']) },
+    { name: 'jobs', title: 'Jobs by key', href: hrefOf(['queues'], { tab: 'jobs' }) },
     { name: 'schedules', title: 'Schedules', href: hrefOf(['queues'], { tab: 'schedules' }) },
   ]
   return (
     <>
       <Head title="Queues">
-        <Filter label={tab === 'queues' ? 'Find a queue' : 'Find a schedule'} value={searchText} />
+        {tab !== 'jobs' && <Filter label={tab === 'queues' ? 'Find a queue' : 'Find a schedule'} value={searchText} />}
       </Head>
       <Tabs tabs={tabs} current={tab} />
-      {tab === 'queues' ? <Queues searchText={searchText} /> : <Schedules searchText={searchText} />}
+      {tab === 'queues' ? (
+        <Queues searchText={searchText} />
+      ) : tab === 'jobs' ? (
+        <FindJobs route={route} />
+      ) : (
+        <Schedules searchText={searchText} />
+      )}
     </>
   )
 }

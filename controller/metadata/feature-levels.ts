@@ -38,6 +38,9 @@ const FEATURES = {
   reservations: { level: 9, title: 'reserving messages for AMQP and STOMP clients' },
   'bounded-purges': { level: 9, title: 'a purge that keeps newer jobs' },
   'staged-delays': { level: 9, title: 'a delay in a transaction' },
+  'key-turns': { level: 9, title: 'fair turns, or a rate limit or a pause per key' },
+  priorities: { level: 9, title: 'the priority of a job' },
+  'custom-ids': { level: 9, title: 'your own id for a job' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

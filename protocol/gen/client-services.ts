@@ -56,7 +56,7 @@ export const CLIENT_SERVICES = {
     load: async (): Promise<typeof GroupsService> => (await import('./tidemark/v1/groups.ts')).GroupsService,
   },
   Jobs: {
-    calls: ['describeJobs', 'cancelJob', 'retryJob', 'runJobNow', 'prepareJobs'],
+    calls: ['describeJobs', 'cancelJob', 'retryJob', 'runJobNow', 'prepareJobs', 'reserveJobIds'],
     streams: [],
     load: async (): Promise<typeof JobsService> => (await import('./tidemark/v1/jobs.ts')).JobsService,
   },
@@ -81,7 +81,7 @@ export const CLIENT_SERVICES = {
     load: async (): Promise<typeof PushService> => (await import('./tidemark/v1/push.ts')).PushService,
   },
   Queues: {
-    calls: ['work', 'describeQueues', 'peekJobs', 'purgeQueues', 'resetQueue', 'deleteQueue'],
+    calls: ['work', 'describeQueues', 'peekJobs', 'findJobs', 'purgeQueues', 'resetQueue', 'deleteQueue'],
     streams: ['workStream'],
     load: async (): Promise<typeof QueuesService> => (await import('./tidemark/v1/queues.ts')).QueuesService,
   },

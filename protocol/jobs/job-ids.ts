@@ -32,6 +32,10 @@ export function newToken(random: Random, kind: keyof typeof KINDS, timeMs: numbe
   if (!pool?.text) RANDOM_POOLS.set(random, (pool = { text: random.bytes(RANDOM_DIGITS * 192).toString('base64url') }))
   const digits = pool.text.slice(0, RANDOM_DIGITS)
   pool.text = pool.text.slice(RANDOM_DIGITS)
+  return formatToken(kind, timeMs, digits)
+}
+
+export function formatToken(kind: keyof typeof KINDS, timeMs: number, digits: string): string {
   return KINDS[kind] + (kind === 'immediate' ? '' : Math.floor(timeMs).toString(36).padStart(TIME_DIGITS, '0')) + digits
 }
 
@@ -57,36 +61,48 @@ export function orderOfJob({ token, offset }: JobRef): number {
   return offset ?? timeOfToken(token)
 }
 
-export function formatJobId({ topic, group, partition, token, offset }: JobRef): string {
-  return `j~${topic}~${escapeGroup(group)}~${partition}~${token}${isTimedToken(token) ? '' : `~${offset}`}`
+export function formatJobId(job: JobRef): string {
+  const { partition, token, offset } = job
+  return `${queuePrefix(job)}~${partition}~${token}${isTimedToken(token) ? '' : `~${offset}`}`
+}
+
+/** The beginning of the ids of a queue. */
+export function queuePrefix({ topic, group }: Pick<JobRef, 'topic' | 'group'>): string {
+  if (group !== converted.group) converted = { group, escaped: escapeText(group) }
+  return `j~${topic}~${converted.escaped}`
 }
 
 /** The last conversion. A list of dependencies has the same group thousands of times. */
 let converted = { group: '', escaped: '' }
 
 /** Writes each byte of a character that is not URL-safe as a dot and two hexadecimal digits. */
-function escapeGroup(group: string): string {
-  if (group !== converted.group)
-    converted = { group, escaped: group.replaceAll(/[^\w-]+/g, (text) => Buffer.from(text).toString('hex').replaceAll(/../g, '.$&')) }
-  return converted.escaped
+export function escapeText(text: string): string {
+  return text.replaceAll(/[^\w-]+/g, (part) => Buffer.from(part).toString('hex').replaceAll(/../g, '.$&'))
 }
 
-/** Undefined unless `escapeGroup` produces the text for a valid group, so that a job has only one id. */
-function unescapeGroup(escaped: string): string | undefined {
-  if (escaped === converted.escaped) return converted.group
-  const group = escaped.replaceAll(/(?:\...)+/g, (hex) => Buffer.from(hex.replaceAll('.', ''), 'hex').toString())
+/** Undefined unless `escapeText` produces `escaped`, so that a job has only one id. */
+export function unescapeText(escaped: string): string | undefined {
+  const text = escaped.replaceAll(/(?:\...)+/g, (hex) => Buffer.from(hex.replaceAll('.', ''), 'hex').toString())
+  return escapeText(text) === escaped ? text : undefined
+}
+
+/** Undefined unless `escaped` stands for a valid group. */
+export function queueNamed(topic: string, escaped: string): Pick<JobRef, 'topic' | 'group'> | undefined {
+  if (escaped === converted.escaped) return { topic, group: converted.group }
+  const group = unescapeText(escaped) ?? ''
   try {
     validateGroupId(group)
   } catch {
     return undefined
   }
-  return escapeGroup(group) === escaped ? group : undefined
+  converted = { group, escaped }
+  return { topic, group }
 }
 
 /** Throws `INVALID_REQUEST` unless `id` is a job id. */
 export function parseJobId(id: unknown): JobRef {
   const [, topic = '', escaped = '', partition, token = '', digits] = (typeof id === 'string' && ID.exec(id)) || []
-  const [group, offset] = [unescapeGroup(escaped), digits === undefined ? undefined : Number(digits)]
+  const [group, offset] = [queueNamed(topic, escaped)?.group, digits === undefined ? undefined : Number(digits)]
   if (group !== undefined && (isTimedToken(token) ? offset === undefined : Number.isSafeInteger(offset)))
     return { topic, group, partition: Number(partition), token, offset }
   const given =

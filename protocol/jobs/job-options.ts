@@ -4,14 +4,20 @@ import type { HeaderEntry } from '../records/batch-builder.ts'
 import { utf8Bytes } from '../bytes/buffers.ts'
 import { DELAY_MAX_MS, type DueTime, dueTimeOf } from '../records/delays.ts'
 import { TidemarkError } from '../errors.ts'
+import { checkCustomId, formatCustomId, newCustomToken, qualifiedId } from './custom-ids.ts'
 import { DEDUPE_BYTES_MAX, DEPENDENCIES_MAX, type JobHeaders, withJobHeaders } from './job-headers.ts'
-import { isTimedToken, newToken, parseJobId, timeOfToken } from './job-ids.ts'
+import { formatJobId, isTimedToken, type JobRef, newToken } from './job-ids.ts'
 import { partitionForKey } from '../records/partitioner.ts'
+import { PRIORITY_MAX } from '../records/priorities.ts'
 import { isoOf, parseTime, type Time } from '../text/times.ts'
 import { type Duration, parseDuration } from '../text/units.ts'
 
 /** The options of a job. */
 export interface JobOptions {
+  /** Your own id for the job, of up to 256 bytes. While the queue has a job or an outcome with this id, adding it again changes nothing. */
+  readonly id?: string | undefined
+  /** From 0 (default) to 255. Waiting jobs with higher numbers start first. */
+  readonly priority?: number | undefined
   /** Delays the job by this duration, such as `'15m'`. */
   readonly delay?: Duration | undefined
   /** Delays the job until this time. */
@@ -28,6 +34,8 @@ export interface JobOptions {
 
 export interface CheckedJob extends JobHeaders {
   readonly due: DueTime | undefined
+  /** True if `expiresMs` was given as a duration. */
+  readonly expiresFromNow: boolean
 }
 
 /** The result of `PrepareJobs`: see `jobs.proto`. */
@@ -35,7 +43,10 @@ export interface PreparedJobs {
   readonly nowMs: number
   /** Why a job cannot be a dependency, by id. */
   readonly errors: ReadonlyMap<string, TidemarkError>
-  readonly delayed: ReadonlySet<string>
+  /** The generated ids of the dependencies that were named by custom ones. */
+  readonly generatedIds: ReadonlyMap<string, string>
+  /** How far the clock of a test node has been advanced. */
+  readonly advancedMs?: number | undefined
 }
 
 export interface PlannedJob {
@@ -45,21 +56,30 @@ export interface PlannedJob {
   readonly due: DueTime | undefined
 }
 
-export function checkJobOptions(options: JobOptions, nowMs: number): CheckedJob {
-  const { dedupe, expires, after = [], ifDependencyFails = 'fail' } = options
+export function checkJobOptions(options: JobOptions, queue: Pick<JobRef, 'topic' | 'group'>, nowMs: number): CheckedJob {
+  const { dedupe, expires, after = [], ifDependencyFails = 'fail', priority = 0 } = options
+  if (!Number.isInteger(priority) || priority < 0 || priority > PRIORITY_MAX) {
+    const given = typeof priority === 'number' ? priority : JSON.stringify(priority)
+    throw invalid(`priority is ${given}, expected a whole number from 0 to ${PRIORITY_MAX}; higher numbers start first`)
+  }
+  const customId = options.id === undefined ? undefined : checkCustomId(options.id)
+  if (customId !== undefined && dedupe !== undefined)
+    throw invalid('id and dedupe cannot be combined: an id already makes its job run once')
   const isText = typeof dedupe === 'string' && dedupe !== '' && dedupe.isWellFormed()
   if (dedupe !== undefined && !(isText && Buffer.byteLength(dedupe) <= DEDUPE_BYTES_MAX))
     throw invalid(`dedupe must be a string of 1 to ${DEDUPE_BYTES_MAX} bytes`)
   if (!Array.isArray(after)) throw invalid('after must be a list of job ids')
   if (after.length > DEPENDENCIES_MAX) throw invalid(`after lists ${after.length} jobs, at most ${DEPENDENCIES_MAX} are allowed`)
-  for (const id of after) parseJobId(id)
+  const dependencies = after.map((id) => qualifiedId(queue, id))
   if (ifDependencyFails !== 'fail' && ifDependencyFails !== 'run')
     throw invalid(`ifDependencyFails is ${JSON.stringify(ifDependencyFails)}, expected fail or run`)
   const due = dueTimeOf(options, nowMs)
   const expiresMs = expires === undefined ? undefined : expiryOf(expires, nowMs)
   checkExpiry(expiresMs, due?.atMs ?? nowMs)
   const bytes = dedupe === undefined ? undefined : utf8Bytes(dedupe)
-  return { dedupe: bytes, expiresMs, after: [...(after as readonly string[])], runsAfterFailure: ifDependencyFails === 'run', due }
+  const runsAfterFailure = ifDependencyFails === 'run'
+  const expiresFromNow = expires !== undefined && !isTime(expires)
+  return { customId, dedupe: bytes, expiresMs, expiresFromNow, after: dependencies, runsAfterFailure, due, priority: priority || undefined }
 }
 
 export interface PlanContext {
@@ -76,19 +96,22 @@ export function planJob(
   record: { readonly headers: readonly HeaderEntry[]; readonly timestampMs: number },
   { topic, random, prepared, isTransactional = false }: PlanContext,
 ): PlannedJob {
-  let dueMs = job.due?.delayMs !== undefined && prepared !== undefined ? prepared.nowMs + job.due.delayMs : job.due?.atMs
-  for (const id of job.after) {
-    const error = prepared?.errors.get(id)
-    if (error !== undefined) throw error
-    // A job enters the log after its delayed dependencies. Otherwise blocked jobs could fill the queue, and keep their dependency out.
-    if (prepared?.delayed.has(id) !== true || isTransactional) continue
-    const earliestMs = timeOfToken(parseJobId(id).token) + 1
-    checkExpiry(job.expiresMs, earliestMs)
-    dueMs = Math.max(dueMs ?? 0, earliestMs)
-  }
+  const dueMs = job.due?.delayMs !== undefined && prepared !== undefined ? prepared.nowMs + job.due.delayMs : job.due?.atMs
   const due = dueMs === undefined ? undefined : { atMs: Math.ceil(dueMs), delayMs: undefined }
-  const token = newToken(random, due ? 'delayed' : isTransactional ? 'transactional' : 'immediate', due?.atMs ?? record.timestampMs)
-  return { token, due, headers: withJobHeaders(record.headers, topic, token, job) }
+  const timeMs = due?.atMs ?? record.timestampMs
+  const token =
+    job.customId === undefined
+      ? newToken(random, due ? 'delayed' : isTransactional ? 'transactional' : 'immediate', timeMs)
+      : newCustomToken(random, job.customId, timeMs, due !== undefined)
+  return { token, due, headers: withJobHeaders(record.headers, topic, token, prepared === undefined ? job : preparedJob(job, prepared)) }
+}
+
+function preparedJob(job: CheckedJob, { errors, generatedIds, advancedMs = 0 }: PreparedJobs): CheckedJob {
+  const after = job.after.map((id) => {
+    if (errors.has(id)) throw errors.get(id) as TidemarkError
+    return generatedIds.get(id) ?? id
+  })
+  return { ...job, after, expiresMs: job.expiresMs && job.expiresMs + (job.expiresFromNow ? advancedMs : 0) }
 }
 
 interface Partitioning {
@@ -99,22 +122,30 @@ interface Partitioning {
 
 /**
  * The partition of a planned job, or undefined if the writer chooses it as for any record. The id of a delayed or transactional job includes
- * its partition, so that must be known in advance. Without a key, `dedupe` selects the partition.
+ * its partition, so that must be known in advance. Without a key, `dedupe` or the custom id selects the partition.
  */
 export function partitionOfJob(
   { key, partition }: { readonly key: Buffer | null; readonly partition: number | undefined },
-  { dedupe }: CheckedJob,
+  { dedupe, customId }: CheckedJob,
   token: string,
   { partitioner, count, random }: Partitioning,
 ): number | undefined {
   if (partition !== undefined || !(isTimedToken(token) || (key === null && dedupe !== undefined))) return partition
-  const hashed = key ?? dedupe
+  const hashed = key ?? dedupe ?? (customId === undefined ? undefined : utf8Bytes(customId))
   return hashed === undefined ? Math.floor(random.float() * count) : partitionForKey(partitioner, hashed, count)
 }
 
+/** The id that adding a job returns. */
+export function publicIdOf(job: JobRef, customId: string | undefined): string {
+  return customId === undefined ? formatJobId(job) : formatCustomId(job, customId)
+}
+
+function isTime(expires: Duration | Date): boolean {
+  return typeof expires === 'object' ? expires !== null : /^\d{4}-/.test(String(expires))
+}
+
 function expiryOf(expires: Duration | Date, nowMs: number): number {
-  const isTime = typeof expires === 'object' ? expires !== null : /^\d{4}-/.test(String(expires))
-  const expiresMs = isTime ? parseTime(expires, nowMs) : nowMs + parseDuration(expires as Duration, 'expires')
+  const expiresMs = isTime(expires) ? parseTime(expires, nowMs) : nowMs + parseDuration(expires as Duration, 'expires')
   if (expiresMs - nowMs > DELAY_MAX_MS) throw invalid('expires is more than ten years from now; a number is a duration, not a time')
   return Math.ceil(expiresMs)
 }

@@ -9,7 +9,8 @@
  *       12      4  partitionLeaderEpoch  set by the leader
  *       16      1  magic                 2
  *       17      4  crc                   CRC-32C of everything from `attributes` to the end
- *       21      2  attributes            bits 0-2 codec, 3 timestamp type, 4 transactional, 5 control, 6 delete horizon
+ *       21      2  attributes            bits 0-2 codec, 3 timestamp type, 4 transactional, 5 control, 6 delete horizon,
+ *                                         8-15 the highest job priority, set by the leader (Kafka's clients ignore these bits)
  *       23      4  lastOffsetDelta       last offset = baseOffset + this
  *       27      8  baseTimestamp
  *       35      8  maxTimestamp
@@ -26,6 +27,7 @@
 import { crc32c } from './crc32c.ts'
 import { TidemarkError } from '../errors.ts'
 import { OFFSET_MAX } from '../naming/ids.ts'
+import { PRIORITY_HEADER, parsePriority } from './priorities.ts'
 import { type Cursor, readVarint } from './varint.ts'
 
 export const AT = {
@@ -55,7 +57,9 @@ const APPEND_TIME_BIT = 0x08
 export const TRANSACTIONAL_BIT = 0x10
 export const CONTROL_BIT = 0x20
 export const DELETE_HORIZON_BIT = 0x40
-const KNOWN_BITS = 0x7f
+const UNKNOWN_BIT = 0x80
+
+const PRIORITY_NAME = Buffer.from(PRIORITY_HEADER)
 
 /** The smallest record: its length and six more fields, of one byte each. */
 const RECORD_MIN_BYTES = 7
@@ -140,6 +144,11 @@ export function readLeaderEpoch(buffer: Buffer, at = 0): number {
 
 export function readAttributes(buffer: Buffer, at = 0): number {
   return buffer.readInt16BE(at + AT.attributes)
+}
+
+/** The highest job priority among the records of a stored batch. */
+export function readPriority(buffer: Buffer, at = 0): number {
+  return buffer.readUInt8(at + AT.attributes)
 }
 
 export function readLastOffsetDelta(buffer: Buffer, at = 0): number {
@@ -259,7 +268,7 @@ export function validateProducedBatch(buffer: Buffer, { needsKeys = false, decom
 }
 
 function validateAttributes(attributes: number): void {
-  if ((attributes & ~KNOWN_BITS) !== 0) throw corrupt(`unknown attribute bits 0x${(attributes & 0xffff).toString(16)}`)
+  if ((attributes & UNKNOWN_BIT) !== 0) throw corrupt(`unknown attribute bits 0x${(attributes & 0xffff).toString(16)}`)
   if (codecOf(attributes) > CODEC_MAX)
     throw new TidemarkError('UNSUPPORTED_COMPRESSION', `compression codec ${codecOf(attributes)} is unknown`)
   if ((attributes & APPEND_TIME_BIT) !== 0) throw new TidemarkError('INVALID_TIMESTAMP', 'only the node may mark a batch as append time')
@@ -299,7 +308,7 @@ function validateProducer(buffer: Buffer): void {
  * and have its index as offset delta, and no bytes may remain. Throws `CORRUPT_BATCH`, `INVALID_TIMESTAMP` or `INVALID_RECORD`.
  *
  * Some Kafka clients send a `maxTimestamp` that is lower than a record's timestamp. Lookups by timestamp would skip such a batch, so the
- * header is corrected. Returns the earliest timestamp.
+ * header is corrected. It also gets the highest priority. Returns the earliest timestamp.
  */
 function validateRecords(batch: Buffer, cursor: Cursor, needsKeys: boolean): number {
   const recordCount = readRecordCount(batch)
@@ -307,6 +316,7 @@ function validateRecords(batch: Buffer, cursor: Cursor, needsKeys: boolean): num
   const claimedMaxTimestamp = readMaxTimestamp(batch)
   let maxTimestamp = claimedMaxTimestamp
   let minTimestamp = Number.POSITIVE_INFINITY
+  let priority = 0
   for (let index = 0; index < recordCount; index++) {
     const length = readVarint(cursor)
     const recordEnd = cursor.position + length
@@ -321,25 +331,33 @@ function validateRecords(batch: Buffer, cursor: Cursor, needsKeys: boolean): num
     if (skipBytes(cursor, recordEnd, index) < 0 && needsKeys) throw missingKey(index)
     skipBytes(cursor, recordEnd, index)
     const headerCount = readVarint(cursor)
-    if (headerCount !== 0) skipHeaders(cursor, recordEnd, headerCount, index)
+    if (headerCount !== 0) priority = Math.max(priority, skipHeaders(cursor, recordEnd, headerCount, index))
     if (headerCount > PRODUCED_HEADERS_MAX && !hasNodeProducerId(batch)) throw tooManyHeaders(index, headerCount)
     if (cursor.position !== recordEnd) throw corrupt(`record ${index} does not match its declared length`)
   }
   if (cursor.position !== cursor.end) throw corrupt(`${cursor.end - cursor.position} bytes are left after the last record`)
-  if (maxTimestamp !== claimedMaxTimestamp) {
+  if (maxTimestamp !== claimedMaxTimestamp || priority !== readPriority(batch)) {
+    batch.writeUInt8(priority, AT.attributes)
     writeInt64(batch, maxTimestamp, AT.maxTimestamp)
     updateChecksum(batch, 0)
   }
   return minTimestamp
 }
 
-function skipHeaders(cursor: Cursor, recordEnd: number, count: number, index: number): void {
+/** Returns the record's priority, or 0. */
+function skipHeaders(cursor: Cursor, recordEnd: number, count: number, index: number): number {
   // A header takes at least two bytes.
   if (count < 0 || count > (recordEnd - cursor.position) / 2) throw corrupt(`record ${index} claims ${count} headers`)
+  let priority = 0
   for (let header = 0; header < count; header++) {
-    if (skipBytes(cursor, recordEnd, index) < 0) throw corrupt(`a header of record ${index} has no name`)
-    skipBytes(cursor, recordEnd, index)
+    const nameBytes = skipBytes(cursor, recordEnd, index)
+    if (nameBytes < 0) throw corrupt(`a header of record ${index} has no name`)
+    const { buffer, position } = cursor
+    const isPriority = nameBytes === PRIORITY_NAME.length && PRIORITY_NAME.compare(buffer, position - nameBytes, position) === 0
+    const valueBytes = skipBytes(cursor, recordEnd, index)
+    if (isPriority) priority = parsePriority(buffer, cursor.position - valueBytes, cursor.position) ?? 0
   }
+  return priority
 }
 
 /** Skips a length-prefixed field and returns its length, or -1 for null. */

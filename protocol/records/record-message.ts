@@ -14,7 +14,9 @@ export function toRecordMessage({ timestampMs, key, value, headers }: RecordCont
   }
 }
 
-export function fromRecordMessage(record: RecordMessage | undefined): RecordContent {
+type ReadonlyMessage = Omit<RecordMessage, 'headers'> & { readonly headers: Readonly<RecordMessage['headers']> }
+
+export function fromRecordMessage(record: ReadonlyMessage | undefined): RecordContent {
   const { timestampMs = 0, negativeTimestampMs, key = null, value = null, headers = [] } = record ?? {}
   return {
     timestampMs: negativeTimestampMs ?? timestampMs,

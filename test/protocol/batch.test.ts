@@ -160,7 +160,7 @@ describe('a record batch', () => {
     ['a transactional batch without a producer id', 22, 0x10, 'INVALID_RECORD'],
     ['append time from a client', 22, 0x08, 'INVALID_TIMESTAMP'],
     ['an unknown codec', 22, 0x05, 'UNSUPPORTED_COMPRESSION'],
-    ['unknown attributes', 21, 0x01, 'CORRUPT_BATCH'],
+    ['unknown attributes', 22, 0x80, 'CORRUPT_BATCH'],
   ])('is refused as %s', (_what, position, byte, code) => {
     const batch = oneRecord()
     batch[position] = byte

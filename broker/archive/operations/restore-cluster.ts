@@ -21,6 +21,7 @@ import type { RestoreClusterRequest, RestoreClusterResponse } from '../../../pro
 import {
   AUDIT_TOPIC,
   isInternalTopic,
+  QUEUE_STATE_TOPIC,
   SCHEDULED_TOPIC,
   SCHEMAS_TOPIC,
   TRANSACTION_STATE_TOPIC,
@@ -145,6 +146,8 @@ export async function restoreCluster(
 function* featuresOf({ access, featureLevel }: MetadataImage, topics: readonly { readonly name: string }[]): Generator<Feature> {
   if (access.values().some(({ $case, value }) => $case === 'acl' && !matchesAsText(value.host))) yield 'acl-networks'
   if (featureLevel >= levelOf('staged-delays') && topics.some(({ name }) => name === SCHEDULED_TOPIC)) yield 'staged-delays'
+  // The same level has the priorities and the holds of keys.
+  if (featureLevel >= levelOf('custom-ids') && topics.some(({ name }) => name === QUEUE_STATE_TOPIC)) yield 'custom-ids'
 }
 
 async function selectSource(

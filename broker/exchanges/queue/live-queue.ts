@@ -86,7 +86,8 @@ export class LiveQueue implements QueueParts {
     this.options = queueOptionsOf(argumentsOf(stored))
     this.subject = { name: titleOf('queue', stored), topic: stored.resource, isCurrent: () => !signal.aborted }
     if (stored.node === undefined) this.store = new DurableStore(broker, stored, signal)
-    else if (stored.node.nodeId === broker.config.nodeId) this.store = new MemoryStore(broker, host.usage, stored.resource, signal)
+    else if (stored.node.nodeId === broker.config.nodeId)
+      this.store = new MemoryStore(broker, host.usage, stored.resource, this.options, signal)
     else this.store = remoteStore(broker, (call, retryMs) => this.#callHome(call, retryMs))
     this.#memoryWait = stored.node && new MemoryWait(this, this.store)
     const leaderEpoch = (): number | undefined => broker.view.image.topics.get(stored.resource)?.partitions[0]?.leaderEpoch
@@ -95,8 +96,8 @@ export class LiveQueue implements QueueParts {
     this.#leases = new Leases(parts)
     this.#consumerLeases = new Leases(parts)
     const { group } = queueNameOf(stored.resource)
-    // A length limit needs a count for each publish.
-    const mayReserve = stored.node === undefined && !Number.isFinite(this.options.lengthMax)
+    // A length limit needs a count for each publish, and an urgent message must not wait behind reserved ones.
+    const mayReserve = stored.node === undefined && !Number.isFinite(this.options.lengthMax) && this.options.priorityMax === 0
     const isAllowed = (): boolean => mayReserve && broker.isUpToDate() && !groupConfigOf(broker.view.image, group).paused
     this.#getReservation = new Reservation({ runtime: broker.runtime, leases: this.#leases, isAllowed })
     this.#consumerReservation = new Reservation({ runtime: broker.runtime, leases: this.#consumerLeases, isAllowed })

@@ -89,6 +89,7 @@ function checkDeclaration(title: string, { durable, exclusive, autoDelete, argum
     throw invalidArgument(title, 'x-dead-letter-routing-key', 'it needs x-dead-letter-exchange')
   if (isQuorum && (!durable || exclusive || autoDelete))
     throw invalidArgument(title, 'x-queue-type', 'a quorum queue must be durable, and neither exclusive nor auto-delete')
+  if (isQuorum && table.has('x-max-priority')) throw invalidArgument(title, 'x-max-priority', 'a quorum queue always has two priorities')
 }
 
 async function createQueue(scope: Scope, declaration: QueueDeclaration): Promise<void> {

@@ -12,7 +12,7 @@ import type { LiveQueue } from '../queue/live-queue.ts'
 import type { Outcome } from '../session-types.ts'
 import { withCopyBudget } from '../stores/copy-budget.ts'
 import { DurableStore } from '../stores/durable-store.ts'
-import { recordOf } from '../stores/message-records.ts'
+import { priorityIn, recordOf } from '../stores/message-records.ts'
 import { type AppendResult, memoryOf, type QueuedMessage, WORK_MESSAGES_MAX } from '../stores/store.ts'
 import type { Deliveries, Unacked } from './deliveries.ts'
 import { type Copy, heldPublication, type Publication, type Publisher } from './publisher.ts'
@@ -122,8 +122,12 @@ export class Transaction {
   #writeStep(copies: readonly Copy[]): TransactionStep {
     const { broker } = this.#scope
     const nowMs = Math.floor(broker.time.now())
-    const records = new Map<QueuedMessage, NewRecord>()
-    const sharedRecord = ({ message }: Copy): NewRecord => records.getOrInsertComputed(message, () => recordOf(message, nowMs))
+    /** The records of each message, by priority. */
+    const records = new Map<QueuedMessage, NewRecord[]>()
+    const sharedRecord = ({ queue, message }: Copy): NewRecord => {
+      const priority = priorityIn((queue as LiveQueue).options, message)
+      return (records.getOrInsert(message, [])[priority] ??= recordOf(message, nowMs, priority))
+    }
     let hasFailed = false
     return (transaction) =>
       Array.from(

@@ -3,7 +3,7 @@ import type { MessageWork } from '../../../protocol/gen/tidemark/v1/exchange_nod
 import type { StoredQueue } from '../../../protocol/gen/tidemark/v1/topology.ts'
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import { peekJobs } from '../../queues/operations/describe-queues.ts'
+import { peekJobs } from '../../queues/operations/peek-jobs.ts'
 import { NO_JOBS, requestOf, routeWork } from '../../queues/operations/jobs.ts'
 import { DEFAULT_SETTINGS, type ManagedQueue, type Settings } from '../../queues/operations/managed-queues.ts'
 import { purgeQueues } from '../../queues/operations/purge-queues.ts'
@@ -11,13 +11,13 @@ import { UNLIMITED_ATTEMPTS } from '../../queues/state/attempts.ts'
 import { forOutcomes, nodeContext } from '../../records/node-context.ts'
 import { openWriter } from '../../records/operations/open-writer.ts'
 import type { TopicWriter, WrittenRecord } from '../../records/topic-writer.ts'
-import { queueOptionsOf } from '../arguments.ts'
+import { type QueueOptions, queueOptionsOf } from '../arguments.ts'
 import { argumentsOf } from '../fields.ts'
 import { queueNameOf } from '../names.ts'
 import type { ExchangeDeps } from '../services.ts'
 import { withCopyBudget } from './copy-budget.ts'
 import { MessageCounter } from './message-counter.ts'
-import { messageOf, recordOf } from './message-records.ts'
+import { messageOf, priorityIn, recordOf } from './message-records.ts'
 import { outcomeOf } from './outcomes.ts'
 import {
   type AppendResult,
@@ -46,6 +46,7 @@ const APPEND_RETRY_MS = 60_000
 export class DurableStore implements HomeStore {
   readonly #broker: ExchangeDeps
   readonly #queue: StoredQueue
+  readonly #options: QueueOptions
   readonly #name: ManagedQueue
   readonly #context: RequestContext
   readonly #counter: MessageCounter
@@ -59,7 +60,8 @@ export class DurableStore implements HomeStore {
     this.#queue = queue
     this.#name = queueNameOf(queue.resource)
     this.#context = nodeContext(broker, this.#name.purpose, { signal })
-    this.#counter = new MessageCounter(broker, this.#context, this.#name, queueOptionsOf(argumentsOf(queue)).lengthMax)
+    this.#options = queueOptionsOf(argumentsOf(queue))
+    this.#counter = new MessageCounter(broker, this.#context, this.#name, this.#options.lengthMax)
   }
 
   async writer(isForDeadLetters = false): Promise<TopicWriter> {
@@ -81,7 +83,7 @@ export class DurableStore implements HomeStore {
 
   async #write(writer: TopicWriter, messages: readonly QueuedMessage[]): Promise<AppendResult[]> {
     const nowMs = Math.floor(this.#broker.time.now())
-    const records = messages.map((message) => recordOf(message, nowMs))
+    const records = messages.map((message) => recordOf(message, nowMs, priorityIn(this.#options, message)))
     // The batch is shared, so one invalid message must not fail the others.
     const refusals = records.map((record) => writer.deliveryRefusalOf(record))
     if (writer.requiresSchema) for (const [at, record] of records.entries()) refusals[at] ??= await writer.schemaRefusalOf(record)

@@ -4,7 +4,9 @@ import type { MessageSettlement, MessageWork } from '../../../protocol/gen/tidem
 import type { Timer } from '../../../runtime/runtime.ts'
 import { ConsumerShares, type Poll } from '../../queues/consumer-shares.ts'
 import { checkNotFenced, consumerCountOf } from '../../queues/exchange-workers.ts'
+import type { QueueOptions } from '../arguments.ts'
 import { type ExchangeDeps, messageBytesMax, type Usage } from '../services.ts'
+import { priorityIn } from './message-records.ts'
 import {
   type AppendResult,
   type DeadMessage,
@@ -25,6 +27,7 @@ const TIMER_MAX_MS = 86_400_000
 interface Entry extends LeasedMessage {
   /** The place in the queue, which starts as the offset. */
   readonly order: number
+  readonly priority: number
 }
 
 interface PendingPoll extends Poll {
@@ -43,8 +46,9 @@ interface Lease {
 export class MemoryStore implements HomeStore {
   readonly #broker: ExchangeDeps
   readonly #usage: Usage
+  readonly #options: QueueOptions
   readonly #signal: AbortSignal
-  readonly #ready = new TinyQueue<Entry>([], (a, b) => a.order - b.order)
+  readonly #ready = new TinyQueue<Entry>([], (a, b) => b.priority - a.priority || a.order - b.order)
   readonly #leases = new Map<number, Lease>()
   /** The messages that wait for their dead letters. */
   readonly #dead = new Map<number, DeadMessage>()
@@ -61,9 +65,10 @@ export class MemoryStore implements HomeStore {
   /** When the queue's own messages first kept another one out. Reset whenever a message leaves. */
   #blockingSinceMs: number | undefined
 
-  constructor(broker: ExchangeDeps, usage: Usage, resource: string, signal: AbortSignal) {
+  constructor(broker: ExchangeDeps, usage: Usage, resource: string, options: QueueOptions, signal: AbortSignal) {
     this.#broker = broker
     this.#usage = usage
+    this.#options = options
     this.#signal = signal
     this.#shares = new ConsumerShares(broker.runtime, (worker) => consumerCountOf(broker.view.image, resource, worker))
     signal.addEventListener('abort', () => {
@@ -163,9 +168,10 @@ export class MemoryStore implements HomeStore {
       }
       this.#charge(memoryOf(message))
       const copy = detached(message)
+      const priority = priorityIn(this.#options, message)
       const enqueue = (): void => {
         const offset = this.#nextOffset++
-        this.#push({ offset, order: offset, attempt: 0, enqueuedMs: this.#broker.time.now(), message: copy })
+        this.#push({ offset, order: offset, priority, attempt: 0, enqueuedMs: this.#broker.time.now(), message: copy })
       }
       if (message.delayMs > 0) this.#after(message.delayMs, enqueue)
       else enqueue()

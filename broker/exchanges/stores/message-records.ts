@@ -4,7 +4,9 @@ import { utf8Bytes } from '../../../protocol/bytes/buffers.ts'
 import { DELAY_MAX_MS } from '../../../protocol/records/delays.ts'
 import type { HeaderEntry } from '../../../protocol/records/batch-builder.ts'
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
+import { PRIORITY_HEADER } from '../../../protocol/records/priorities.ts'
 import type { NewRecord } from '../../records/topic-writer.ts'
+import type { QueueOptions } from '../arguments.ts'
 import { scalarText } from '../fields.ts'
 import type { FieldValue, Properties } from '../message.ts'
 import { ExchangeError } from '../operations/exchange-error.ts'
@@ -18,10 +20,19 @@ const FOREIGN_HEADER_BYTES_MAX = 120 * 1024
 /** The two lengths and the type letter of a table entry. */
 const ENTRY_OVERHEAD_BYTES = 6
 
-/** The queues of a fan-out convert the same message one after the other. */
-let lastText: { readonly properties: Buffer; readonly headers: readonly HeaderEntry[] } | undefined
+/** A quorum queue has two priorities. The high one begins above this value of the property. */
+const QUORUM_NORMAL_MAX = 4
 
-export function recordOf(message: QueuedMessage, nowMs: number): NewRecord {
+/** The queues of a fan-out convert the same message one after the other. */
+let lastDecoded: { readonly properties: Buffer; readonly headers: readonly HeaderEntry[]; readonly priority: number } | undefined
+
+/** The job priority of a message in a queue with these options. */
+export function priorityIn({ priorityMax, isQuorum }: QueueOptions, { properties }: QueuedMessage): number {
+  if (isQuorum) return Number(decoded(properties).priority > QUORUM_NORMAL_MAX)
+  return priorityMax === 0 ? 0 : Math.min(priorityMax, decoded(properties).priority)
+}
+
+export function recordOf(message: QueuedMessage, nowMs: number, priority: number): NewRecord {
   const { exchange, routingKey, properties, body, path, delayMs } = message
   const envelope = new FieldWriter(4 + exchange.length + routingKey.length + properties.length)
   envelope.shortString(exchange)
@@ -29,10 +40,12 @@ export function recordOf(message: QueuedMessage, nowMs: number): NewRecord {
   envelope.short(path.length)
   for (const resource of path) envelope.shortString(resource)
   envelope.raw(properties)
+  const headers: HeaderEntry[] = [[ENVELOPE_HEADER, envelope.finish()], ...decoded(properties).headers]
+  if (priority > 0) headers.push([PRIORITY_HEADER, utf8Bytes(String(priority))])
   return {
     key: null,
     value: body,
-    headers: [[ENVELOPE_HEADER, envelope.finish()], ...textHeadersOf(properties)],
+    headers,
     partition: 0,
     timestampMs: nowMs,
     due: delayMs > 0 ? { atMs: nowMs + delayMs, delayMs } : undefined,
@@ -70,15 +83,15 @@ export function ttlOf({ expiration }: Properties): number | undefined {
 }
 
 /** Copies the scalar headers as text for other protocols, except for those that would control the queue engine. */
-function textHeadersOf(properties: Buffer): readonly HeaderEntry[] {
-  if (lastText?.properties === properties) return lastText.headers
+function decoded(properties: Buffer): NonNullable<typeof lastDecoded> {
+  if (lastDecoded?.properties === properties) return lastDecoded
+  const { headers: table = [], priority = 0 } = decodeProperties(properties)
   const headers: HeaderEntry[] = []
-  for (const [name, field] of decodeProperties(properties).headers ?? []) {
+  for (const [name, field] of table) {
     const text = scalarText(field)
     if (text !== undefined && !/^tidemark-/i.test(name)) headers.push([name.toWellFormed(), utf8Bytes(text)])
   }
-  lastText = { properties, headers }
-  return headers
+  return (lastDecoded = { properties, headers, priority })
 }
 
 function parseEnvelope(envelope: Buffer, body: Buffer): QueuedMessage | undefined {

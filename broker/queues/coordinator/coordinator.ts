@@ -58,9 +58,10 @@ import { type QueueFilter, type QueueListing, type QueueSummary, summaryOf } fro
 import { QueueTransactions, type QueueTransactionsParts } from './queue-transactions.ts'
 import { JOB } from '../state/queue-memory.ts'
 import { queueKey } from '../state/queue-records.ts'
-import { BLOCK_OFFSETS, isUnfinished, type QueueId, type QueueRecord, type QueueState } from '../state/queue-state.ts'
+import { BLOCK_OFFSETS, blockOf, isUnfinished, type QueueId, type QueueRecord, type QueueState } from '../state/queue-state.ts'
 import { Archiver, type ArchiverParts, isArchiveBehind } from '../results/archiver.ts'
 import { type RoundRequest, type RoundResponse, resultBytesOf, type WorkerCall, type WorkerResponse } from '../state/round.ts'
+import { unreadOffset } from '../status/token-decisions.ts'
 import { MEMORY_FULL_WARNING_MS, MIXED_ORDERING_WINDOW_MS, warningsOf } from '../warnings.ts'
 
 /** Backoff after a failed write of a queue's state, for example because the ISR is too small. */
@@ -178,10 +179,12 @@ export class QueueCoordinator {
     const { settings, view, runtime } = this.#parts
     const config = view.image.topics.get(topic)?.config
     const known = shard.entities.get(key)?.state
+    // Otherwise blocked jobs could keep out the dependencies behind them.
+    const unfinished = settings.unfinished + (known?.options.blocked.size ?? 0)
     const limits = {
       neverRun: known?.progress?.review && request.rescanned && (await this.#parts.neverRun(known, request.rescanned)),
       leasesMax: settings.leases,
-      unfinishedMax: this.capacity(settings.unfinished, known?.trackedCount ?? 0, JOB),
+      unfinishedMax: this.capacity(unfinished, known?.trackedCount ?? 0, JOB),
       isMemoryFull: this.#parts.stateMemory.usedBytes >= this.#parts.stateMemory.maxBytes,
       isCompacted: config !== undefined && isCompacted(config),
       gaps: this.#gapsOf(queueId, request.gaps),
@@ -192,7 +195,7 @@ export class QueueCoordinator {
     const calls = graceMs === 0 ? request.calls : request.calls.map(withLeaseGrace)
     const resultBytes = calls.reduce((sum, call) => sum + resultBytesOf(call), 0)
     if (resultBytes > 0) this.#archiver.admit(shard, resultBytes)
-    const { live, results, hasSkippedJobs, isDeferred } = await this.#change(shard, key, (queue, nowMs) => {
+    const { live, results, hasSkippedJobs, isDeferred, hasAdmittedUrgent } = await this.#change(shard, key, (queue, nowMs) => {
       if (queue.isGone) this.#checkQueueLimit(topic, queueId)
       if (request.hasMixedOrdering === true) queue.mixedOrderingUntilMs = nowMs + MIXED_ORDERING_WINDOW_MS
       if (request.isDedupeFull === true) queue.dedupeFullUntilMs = nowMs + DEDUPE_FULL_WARNING_MS
@@ -217,14 +220,14 @@ export class QueueCoordinator {
       if (mayReserve || (offsets.length > 0 && !isExact)) queue.reservedAtMs = runtime.clock.monotonic()
       const respond = () => {
         if (result.isDeferred !== true) queue.watch.report(calls, result.results)
-        return { live: queue, results: result.results, hasSkippedJobs: result.hasSkippedJobs, isDeferred: result.isDeferred }
+        return { ...result, live: queue }
       }
       return { records: result.records, respond }
     })
     const permits = isDeferred === true ? undefined : this.#permits.ofRound(shard, key, queueId, request)
-    const permitWaitMs = permits && (await permits.afterRound(live.state, request, results))
+    const permitWaitMs = permits && (await permits.afterRound(live.state, request, results, this.#nowMs(shard)))
     const nowMs = this.#nowMs(shard)
-    const isShortOfMemory = limits.unfinishedMax < settings.unfinished && live.state.trackedCount >= limits.unfinishedMax
+    const isShortOfMemory = limits.unfinishedMax < unfinished && live.state.trackedCount >= limits.unfinishedMax
     if (isShortOfMemory && (live.state.progress?.nextOffset ?? 0) < request.scanned.upTo)
       live.memoryFullUntilMs = nowMs + MEMORY_FULL_WARNING_MS
     if (live.state.options.unwatched.size > 0) this.#parts.serveOptions(live)
@@ -234,6 +237,7 @@ export class QueueCoordinator {
       permitWaitMs,
       hasSkippedJobs,
       isDeferred,
+      hasAdmittedUrgent,
       answers: results.map((result) => answerOf(result, nowMs, graceMs)),
     }
   }
@@ -305,7 +309,8 @@ export class QueueCoordinator {
     return this.inspect(request, ({ state }) => {
       const { nextOffset, initialPartitionCount, isProvisional, retryCount } = state.progress ?? {}
       const jobs = oldestOf(state, request)
-      return { jobs, nextOffset: isProvisional === true ? undefined : nextOffset, initialPartitionCount, retryCount }
+      const backlogs = request.listsSkipped === true ? [...(state.progress?.backlogs ?? [])] : []
+      return { jobs, backlogs, nextOffset: isProvisional === true ? undefined : nextOffset, initialPartitionCount, retryCount }
     })
   }
 
@@ -606,19 +611,21 @@ function answerOf(result: WorkerResult, nowMs: number, graceMs: number): WorkerR
   return { lost, blocked, cancelled, leased }
 }
 
-function oldestOf(queue: QueueState, { maxJobs: max, fromOffset = 0, state: wanted }: PeekQueueStateRequest): KeptJob[] {
+function oldestOf(queue: QueueState, { maxJobs: max, fromOffset = 0, state: wanted, listsSkipped }: PeekQueueStateRequest): KeptJob[] {
   const jobs: KeptJob[] = []
-  if (max === 0 || wanted === 'unread') return jobs
-  for (const number of [...queue.blockNumbers()].sort((a, b) => a - b))
+  if (max === 0) return jobs
+  const skippedFrom = listsSkipped === true ? unreadOffset(queue) : Number.POSITIVE_INFINITY
+  for (const number of [...queue.blockNumbers()].filter((one) => one >= blockOf(fromOffset)).sort((a, b) => a - b))
     for (const [index, job] of queue.block(number).entries()) {
       const offset = number * BLOCK_OFFSETS + index
-      if (!isUnfinished(job) || offset < fromOffset) continue
+      if (job === undefined || offset < fromOffset) continue
       if (jobs.length >= max) return jobs
       const { attempts, reason, timeMs } = job
       const worker = job.state === 'leased' ? job.worker : ''
       const own = isDeadLetterHolder(worker) ? 'dead' : job.state
       const state = wanted !== undefined && isBlocked(job) ? 'blocked' : own === 'ready' && timeMs > 0 ? 'delayed' : own
-      if (wanted === undefined || wanted === 'any' || wanted === state) jobs.push({ offset, attempts, worker, reason, state })
+      const isWanted = isUnfinished(job) && (wanted === undefined || wanted === 'any' || wanted === state)
+      if (isWanted || offset >= skippedFrom) jobs.push({ offset, attempts, worker, reason, state: isWanted ? state : 'skipped' })
     }
   return jobs
 }

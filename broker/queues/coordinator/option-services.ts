@@ -3,13 +3,16 @@ import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { lookUpPositions } from '../../records/log-positions.ts'
 import type { ListQueuesDeps } from '../list-queues.ts'
+import type { Queues } from '../queues.ts'
 import type { QueueId } from '../state/queue-state.ts'
 import type { QueueSummary } from './queue-summary.ts'
 import type { JobRequestsDeps } from '../status/job-requests.ts'
 import { OPTIONS_PARTITION } from '../state/option-state.ts'
 import { type CoordinatorClientDeps, queueIdOf } from './coordinator-client.ts'
 
-export type OptionDeps = CoordinatorClientDeps & JobRequestsDeps & ListQueuesDeps
+export type OptionDeps = CoordinatorClientDeps &
+  JobRequestsDeps &
+  ListQueuesDeps & { readonly queues: Pick<Queues, 'enable' | 'ids' | 'jobs' | 'testClock'> }
 
 export function optionsQueueOf(queue: Omit<QueueId, 'partition'>): QueueId {
   return queueIdOf(queue, OPTIONS_PARTITION)

@@ -46,5 +46,6 @@ export function summaryOf(state: QueueState, progress: QueueProgress, warnings: 
     hasBacklogs: backlogs.length > 0,
     finishedAhead: state.blockCount === 0 ? 0 : countFinishedAhead(state),
     blocked: state.options.blocked.size,
+    expiredUpTo: state.results.location?.expiredUpTo,
   }
 }

@@ -9,7 +9,7 @@ import type { RoundRequest, RoundResponse } from '../state/round.ts'
 import { decodeSettlement, encodeSettlement } from './settlement-codec.ts'
 
 export function encodeRound(topic: string, queueId: QueueId, request: RoundRequest): DecideJobsRequest {
-  const { leader, calls, scanned, rescanned, hasMixedOrdering = false, logStartOffset, round, policy } = request
+  const { leader, calls, scanned, rescanned, urgent, hasMixedOrdering = false, logStartOffset, round, policy } = request
   return {
     ...queueId,
     topic,
@@ -46,15 +46,15 @@ export function encodeRound(topic: string, queueId: QueueId, request: RoundReque
     concurrency: request.concurrency,
     pool: request.pool,
     advance: request.advance,
-    rescanned: rescanned && {
-      from: rescanned.from,
-      upTo: rescanned.upTo,
-      offsets: rescanned.jobs.map(({ offset }) => offset),
-      keys: rescanned.jobs.map(({ key }) => key),
-      ...latestKeysOf(rescanned),
-      options: optionsOf(rescanned),
-    },
+    rescanned: rescanned && encodeRange(rescanned),
+    urgent: urgent && { jobs: encodeRange({ from: 0, upTo: 0, jobs: urgent.jobs }), priorityMin: urgent.priorityMin },
   }
+}
+
+function encodeRange(range: ScannedRange): RescannedRange {
+  const { from, upTo, jobs } = range
+  const [offsets, keys] = [jobs.map(({ offset }) => offset), jobs.map(({ key }) => key)]
+  return { from, upTo, offsets, keys, ...latestKeysOf(range), options: optionsOf(range) }
 }
 
 function optionsOf({ jobs }: ScannedRange): RescannedRange['options'] {
@@ -87,6 +87,7 @@ export function decodeRound(message: DecideJobsRequest): RoundRequest {
     isDedupeFull: message.isDedupeFull,
     policy: policy && { ...policy, ordering: ORDERINGS[policy.order as 0 | 1 | 2] ?? 'key' },
     rescanned: rescanned && decodeRange(rescanned),
+    urgent: message.urgent?.jobs && { jobs: decodeRange(message.urgent.jobs).jobs, priorityMin: message.urgent.priorityMin },
     hasMixedOrdering,
     fromEnd: message.fromEnd,
     endOffset: message.endOffset,

@@ -18,6 +18,7 @@ function decodeOutcome({
   transaction,
   result: wrapped,
   progress,
+  keyHash,
 }: SettlementMessage): SettlementOutcome {
   const result = wrapped && (wrapped.value ?? null)
   if (result !== undefined && outcome !== JobOutcome.DONE && outcome !== JobOutcome.DONE_IN_TRANSACTION)
@@ -35,6 +36,8 @@ function decodeOutcome({
       return start ? { kind: 'return', isInterrupted: true } : { kind: 'return' }
     case JobOutcome.RATE_LIMITED:
       return { kind: 'return', pauseMs: afterMs }
+    case JobOutcome.KEY_RATE_LIMITED:
+      return { kind: 'return', keyPause: { durationMs: afterMs, key: keyHash } }
     case JobOutcome.EXTEND:
       return { kind: 'extend', leaseMs: afterMs, isStart: start, progress }
     case JobOutcome.PROGRESS:
@@ -43,7 +46,7 @@ function decodeOutcome({
       if (transaction !== undefined) return { kind: 'done-in-transaction', transaction, result }
       throw new TidemarkError('INVALID_REQUEST', 'the outcome DONE_IN_TRANSACTION needs a transaction', { outcome: 'failed' })
     default:
-      throw new TidemarkError('INVALID_REQUEST', `the outcome of a job is ${String(outcome)}, expected 1 to 8`, { outcome: 'failed' })
+      throw new TidemarkError('INVALID_REQUEST', `the outcome of a job is ${String(outcome)}, expected 1 to 9`, { outcome: 'failed' })
   }
 }
 
@@ -59,11 +62,14 @@ const OUTCOMES: Readonly<Record<SettlementOutcome['kind'], JobOutcome>> = {
 }
 
 export function encodeSettlement({ offset, attempt, outcome }: Settlement): SettlementMessage {
-  const pauseMs = outcome.kind === 'return' ? outcome.pauseMs : undefined
+  const keyPause = outcome.kind === 'return' ? outcome.keyPause : undefined
+  const pauseMs = outcome.kind === 'return' ? (keyPause?.durationMs ?? outcome.pauseMs) : undefined
   return {
     offset,
     attempt,
-    outcome: pauseMs === undefined ? OUTCOMES[outcome.kind] : JobOutcome.RATE_LIMITED,
+    outcome:
+      pauseMs === undefined ? OUTCOMES[outcome.kind] : keyPause === undefined ? JobOutcome.RATE_LIMITED : JobOutcome.KEY_RATE_LIMITED,
+    keyHash: keyPause?.key,
     afterMs: outcome.kind === 'retry' ? outcome.delayMs : outcome.kind === 'extend' ? outcome.leaseMs : (pauseMs ?? 0),
     reason: 'reason' in outcome ? outcome.reason : '',
     stack: 'stack' in outcome ? outcome.stack : undefined,

@@ -6,7 +6,6 @@
  * the claim whenever it is made.
  */
 import { hash } from 'node:crypto'
-import type { ClaimIdsResponse } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { QueueClaimsValue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { murmur2 } from '../../../protocol/records/partitioner.ts'
 import { ClaimIndex } from './claim-index.ts'
@@ -25,8 +24,12 @@ const WAIVERS = -1
 
 export type ClaimPage = Readonly<QueueClaimsValue>
 
+/** A queue has a table for its `dedupe` values, and two for its custom ids: see `id-registry.ts`. */
+export type TableName = 'dedupe' | 'ids' | 'announced'
+
 export interface ClaimRecord {
   readonly kind: 'claims'
+  readonly table: TableName
   readonly slot: number
   readonly value: ClaimPage | null
 }
@@ -40,6 +43,12 @@ export interface JobPosition {
 export interface FirstJob extends JobPosition {
   readonly tokenHash: number
 }
+
+export interface ClaimMatch extends FirstJob {
+  readonly timestampMs: number
+}
+
+type StoredPage = ClaimPage & { readonly oldestMs: number; readonly newestMs: number }
 
 export interface ClaimRules {
   readonly windowMs: number
@@ -56,16 +65,30 @@ export function hashOfToken(token: string): number {
 }
 
 export function claimOf(id: Buffer, offset: number, timestampMs: number, token = ''): Buffer {
+  return claimFrom(hash('sha256', id, 'buffer'), offset, timestampMs, hashOfToken(token))
+}
+
+export function claimFrom(digest: Buffer, offset: number, timestampMs: number, tokenHash: number): Buffer {
   const claim = Buffer.allocUnsafe(CLAIM_BYTES)
-  claim.write(hash('sha256', id, 'hex'), 'hex')
+  digest.copy(claim, 0, 0, DIGEST_BYTES)
   claim.writeDoubleLE(offset, DIGEST_BYTES)
   claim.writeDoubleLE(timestampMs, TIMESTAMP_AT)
-  claim.writeUInt32LE(hashOfToken(token), TOKEN_HASH_AT)
+  claim.writeUInt32LE(tokenHash, TOKEN_HASH_AT)
   return claim
 }
 
+export function fieldsOfClaim(claims: Buffer, at = 0): Omit<ClaimMatch, 'partition'> {
+  const [offset, timestampMs] = [claims.readDoubleLE(at + DIGEST_BYTES), claims.readDoubleLE(at + TIMESTAMP_AT)]
+  return { offset, timestampMs, tokenHash: claims.readUInt32LE(at + TOKEN_HASH_AT) }
+}
+
+export function claimsIn(claims: Buffer): Buffer[] {
+  return Array.from({ length: claims.length / CLAIM_BYTES }, (_, at) => claims.subarray(at * CLAIM_BYTES, (at + 1) * CLAIM_BYTES))
+}
+
 export class ClaimTable {
-  readonly #pages = new Map<number, ClaimPage & { readonly newestMs: number }>()
+  readonly #name: TableName
+  readonly #pages = new Map<number, StoredPage>()
   readonly #index = new ClaimIndex()
   /** The slots of each partition's pages. `last` is the one that was written last. */
   readonly #partitions = new Map<number, { readonly slots: Set<number>; last: number }>()
@@ -74,6 +97,10 @@ export class ClaimTable {
   /** No slot from this one on is in use. */
   #endSlot = 0
   #size = 0
+
+  constructor(name: TableName = 'dedupe') {
+    this.#name = name
+  }
 
   get size(): number {
     return this.#size
@@ -95,20 +122,21 @@ export class ClaimTable {
     }
     // A slice would keep a larger buffer in memory.
     const claims = Buffer.allocUnsafeSlow(value.claims.length).fill(value.claims)
-    let newestMs = 0
+    let [oldestMs, newestMs] = [Number.POSITIVE_INFINITY, 0]
     for (let at = 0; at < claims.length; at += CLAIM_BYTES) {
       if (at >= keptBytes) this.#index.add(claims.readUInt32LE(at), slot)
+      oldestMs = Math.min(oldestMs, claims.readDoubleLE(at + TIMESTAMP_AT))
       newestMs = Math.max(newestMs, claims.readDoubleLE(at + TIMESTAMP_AT))
     }
     this.#endSlot = Math.max(this.#endSlot, slot + 1)
-    this.#pages.set(slot, { ...value, claims, newestMs })
+    this.#pages.set(slot, { ...value, claims, oldestMs, newestMs })
     this.#partitions.set(value.partition, { slots: (this.#partitions.get(value.partition)?.slots ?? new Set()).add(slot), last: slot })
   }
 
   /** Decides the claims in `request`, in order, until there is no room. A record that has claimed its id before is not a duplicate. */
-  claim(request: ClaimPage, rules: ClaimRules): ClaimIdsResponse & { readonly records: ClaimRecord[] } {
+  claim(request: ClaimPage, rules: ClaimRules) {
     const { partition, claims } = request
-    const duplicates: ClaimIdsResponse['duplicates'] = []
+    const duplicates: (ClaimMatch & { readonly index: number })[] = []
     const added: Buffer[] = []
     const addedByHash = new Map<number, Pick<ClaimPage, 'partition' | 'claims'>[]>()
     let index = 0
@@ -142,15 +170,61 @@ export class ClaimTable {
   }
 
   /** The stored claims that `claims` match, each with the epoch of the leader that made it. */
-  matches(claims: Buffer, rules: MatchRules): (FirstJob & { readonly leaderEpoch: number })[] {
+  matches(claims: Buffer, rules: MatchRules): (ClaimMatch & { readonly leaderEpoch: number })[] {
     const found = []
     for (let at = 0; at < claims.length; at += CLAIM_BYTES)
-      for (const slot of this.#index.slotsOf(claims.readUInt32LE(at))) {
+      for (const slot of new Set(this.#index.slotsOf(claims.readUInt32LE(at)))) {
         const page = this.#pages.get(slot) as ClaimPage
         for (const match of matchesIn(page, claims.subarray(at, at + CLAIM_BYTES), rules))
           found.push({ ...match, leaderEpoch: page.leaderEpoch })
       }
     return found
+  }
+
+  /** The stored claims with the same id and token. */
+  sameAs(claim: Buffer): ClaimMatch[] {
+    return this.matches(claim, { windowMs: 1, isLost: () => false }).filter(
+      ({ tokenHash }) => tokenHash === claim.readUInt32LE(TOKEN_HASH_AT),
+    )
+  }
+
+  has(claim: Buffer): boolean {
+    return this.sameAs(claim).length > 0
+  }
+
+  /** The records that store claims without deciding them. */
+  add(claims: readonly Buffer[], nowMs: number): ClaimRecord[] {
+    return claims.length === 0 ? [] : this.#append({ partition: 0, leaderEpoch: 0, claimedMs: nowMs }, claims)
+  }
+
+  /** The records that remove the claims with the same ids and tokens. */
+  without(claims: Buffer): ClaimRecord[] {
+    const identityOf = (claim: Buffer): string => claim.toString('latin1', 0, DIGEST_BYTES) + claim.toString('latin1', TIMESTAMP_AT)
+    const removed = new Set(claimsIn(claims).map(identityOf))
+    const slots = new Set(claimsIn(claims).flatMap((claim) => this.#index.slotsOf(claim.readUInt32LE(0))))
+    return this.filter([...slots], (claim) => !removed.has(identityOf(claim)))
+  }
+
+  slots(isWanted: (page: StoredPage) => boolean): number[] {
+    const slots: number[] = []
+    for (const [slot, page] of this.#pages) if (isWanted(page)) slots.push(slot)
+    return slots
+  }
+
+  /** The records that remove all but the kept claims from these pages. */
+  filter(slots: readonly number[], isKept: (claim: Buffer, page: ClaimPage) => boolean): ClaimRecord[] {
+    return slots.flatMap((slot) => {
+      const page = this.#pages.get(slot)
+      if (page === undefined) return []
+      const kept = claimsIn(page.claims).filter((claim) => isKept(claim, page))
+      if (kept.length * CLAIM_BYTES === page.claims.length) return []
+      return this.#record(slot, kept.length === 0 ? null : { ...page, claims: Buffer.concat(kept) })
+    })
+  }
+
+  offsetsIn(partition: number, slots: readonly number[]): number[] {
+    const pages = slots.map((slot) => this.#pages.get(slot)).filter((page) => page?.partition === partition) as ClaimPage[]
+    return pages.flatMap(({ claims }) => claimsIn(claims).map((claim) => claim.readDoubleLE(DIGEST_BYTES)))
   }
 
   /** The records that remove a partition's claims from `offset` on, if they were made before `leaderEpoch`. */
@@ -160,14 +234,21 @@ export class ClaimTable {
       let end = page.claims.length
       while (page.leaderEpoch < leaderEpoch && end > 0 && offsetBefore(page.claims, end) >= offset) end -= CLAIM_BYTES
       if (end === page.claims.length) return []
-      return [{ kind: 'claims', slot, value: end === 0 ? null : { ...page, claims: page.claims.subarray(0, end) } }]
+      return [this.#record(slot, end === 0 ? null : { ...page, claims: page.claims.subarray(0, end) })]
     })
   }
 
   /** The records that remove at most `max` pages whose timestamps and whose time of the last claim are below these limits. */
   evict(timestampMs: number, claimedMs: number, max: number): ClaimRecord[] {
     const old = this.#pages.entries().filter(([, page]) => page.newestMs < timestampMs && page.claimedMs < claimedMs)
-    return Array.from(old.take(max), ([slot]) => ({ kind: 'claims', slot, value: null }))
+    return Array.from(old.take(max), ([slot]) => this.#record(slot, null))
+  }
+
+  /** Like `evict`, for waivers only, and with one limit for both times. */
+  evictWaivers(beforeMs: number, max: number): ClaimRecord[] {
+    const isOld = (page: StoredPage | undefined): boolean => page !== undefined && Math.max(page.newestMs, page.claimedMs) < beforeMs
+    const slots = [...(this.#partitions.get(WAIVERS)?.slots ?? [])].filter((slot) => isOld(this.#pages.get(slot)))
+    return slots.slice(0, max).map((slot) => this.#record(slot, null))
   }
 
   /** The records that void a claim. */
@@ -177,7 +258,7 @@ export class ClaimTable {
     const waiver = waiverOf(claim, tokenHash)
     // The entries of a page have increasing offsets.
     waiver.writeDoubleLE(nowMs, DIGEST_BYTES)
-    return this.#append({ partition: WAIVERS, leaderEpoch: 0, claimedMs: nowMs, claims: waiver }, [waiver])
+    return this.#append({ partition: WAIVERS, leaderEpoch: 0, claimedMs: nowMs }, [waiver])
   }
 
   /** The offsets of at most `max` of a partition's claims, in whole pages from `fromSlot` on. */
@@ -185,29 +266,18 @@ export class ClaimTable {
     const offsets: number[] = []
     let nextSlot = fromSlot
     for (; nextSlot < this.#endSlot && offsets.length + PAGE_BYTES / CLAIM_BYTES <= max; nextSlot++)
-      for (const claim of this.#claimsIn(nextSlot, partition)) offsets.push(claim.readDoubleLE(DIGEST_BYTES))
+      offsets.push(...this.offsetsIn(partition, [nextSlot]))
     return { offsets, nextSlot }
   }
 
   /** The records that remove the claims of these offsets from a range of slots. */
   remove(partition: number, offsets: ReadonlySet<number>, fromSlot: number, toSlot: number): ClaimRecord[] {
-    const records: ClaimRecord[] = []
-    for (let slot = fromSlot; slot < Math.min(toSlot, this.#endSlot); slot++) {
-      const all = this.#claimsIn(slot, partition)
-      const kept = all.filter((claim) => !offsets.has(claim.readDoubleLE(DIGEST_BYTES)))
-      const page = this.#pages.get(slot) as ClaimPage
-      if (kept.length < all.length)
-        records.push({ kind: 'claims', slot, value: kept.length === 0 ? null : { ...page, claims: Buffer.concat(kept) } })
-    }
-    return records
+    const slots = Array.from({ length: Math.max(0, Math.min(toSlot, this.#endSlot) - fromSlot) }, (_, at) => fromSlot + at)
+    return this.filter(slots, (claim, page) => page.partition !== partition || !offsets.has(claim.readDoubleLE(DIGEST_BYTES)))
   }
 
-  #claimsIn(slot: number, partition: number): Buffer[] {
-    const page = this.#pages.get(slot)
-    if (page?.partition !== partition) return []
-    return Array.from({ length: page.claims.length / CLAIM_BYTES }, (_, at) =>
-      page.claims.subarray(at * CLAIM_BYTES, (at + 1) * CLAIM_BYTES),
-    )
+  #record(slot: number, value: ClaimPage | null): ClaimRecord {
+    return { kind: 'claims', table: this.#name, slot, value }
   }
 
   #isWaived(claim: Buffer, tokenHash: number): boolean {
@@ -215,24 +285,20 @@ export class ClaimTable {
     return this.matches(waiverOf(claim, tokenHash), { windowMs: Number.POSITIVE_INFINITY, isLost: () => false }).length > 0
   }
 
-  #append(request: ClaimPage, added: readonly Buffer[]): ClaimRecord[] {
+  #append(request: Omit<ClaimPage, 'claims'>, added: readonly Buffer[]): ClaimRecord[] {
     const last = this.#partitions.get(request.partition)?.last ?? -1
     const page = this.#pages.get(last)
     const isOpen =
       page?.partition === request.partition &&
       page.leaderEpoch === request.leaderEpoch &&
       page.claims.length < PAGE_BYTES &&
-      offsetBefore(page.claims, page.claims.length) < offsetBefore(added[0] as Buffer, CLAIM_BYTES)
+      (this.#name === 'announced' || offsetBefore(page.claims, page.claims.length) < offsetBefore(added[0] as Buffer, CLAIM_BYTES))
     const claims = Buffer.concat(isOpen ? [page.claims, ...added] : added)
     const records: ClaimRecord[] = []
     while (this.#pages.has(this.#firstFreeSlot)) this.#firstFreeSlot++
     for (let at = 0, free = this.#firstFreeSlot; at < claims.length; at += PAGE_BYTES) {
       while (this.#pages.has(free)) free++
-      records.push({
-        kind: 'claims',
-        slot: isOpen && at === 0 ? last : free++,
-        value: { ...request, claims: claims.subarray(at, at + PAGE_BYTES) },
-      })
+      records.push(this.#record(isOpen && at === 0 ? last : free++, { ...request, claims: claims.subarray(at, at + PAGE_BYTES) }))
     }
     return records
   }
@@ -251,12 +317,12 @@ function offsetBefore(claims: Buffer, end: number): number {
   return claims.readDoubleLE(end - CLAIM_BYTES + DIGEST_BYTES)
 }
 
-function matchesIn({ partition, claims }: Pick<ClaimPage, 'partition' | 'claims'>, claim: Buffer, rules: MatchRules): FirstJob[] {
-  const matches: FirstJob[] = []
+function matchesIn({ partition, claims }: Pick<ClaimPage, 'partition' | 'claims'>, claim: Buffer, rules: MatchRules): ClaimMatch[] {
+  const matches: ClaimMatch[] = []
   for (let at = 0; at < claims.length; at += CLAIM_BYTES) {
     if (claims[at] !== claim[0] || claim.compare(claims, at, at + DIGEST_BYTES, 0, DIGEST_BYTES) !== 0) continue
-    const position = { partition, offset: claims.readDoubleLE(at + DIGEST_BYTES), tokenHash: claims.readUInt32LE(at + TOKEN_HASH_AT) }
-    const distanceMs = Math.abs(claims.readDoubleLE(at + TIMESTAMP_AT) - claim.readDoubleLE(TIMESTAMP_AT))
+    const position = { partition, ...fieldsOfClaim(claims, at) }
+    const distanceMs = Math.abs(position.timestampMs - claim.readDoubleLE(TIMESTAMP_AT))
     if (distanceMs < rules.windowMs && !rules.isLost(position)) matches.push(position)
   }
   return matches

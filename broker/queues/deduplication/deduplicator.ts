@@ -17,7 +17,18 @@ import { callCoordinator } from '../coordinator/coordinator-client.ts'
 import { listQueues } from '../list-queues.ts'
 import { DEDUPE_ID } from '../state/queue-memory.ts'
 import type { QueueId, QueueState } from '../state/queue-state.ts'
-import { CLAIM_BYTES, type ClaimRecord, type ClaimRules, type ClaimTable } from './claim-table.ts'
+import {
+  CLAIM_BYTES,
+  type ClaimRecord,
+  type ClaimRules,
+  type ClaimTable,
+  claimFrom,
+  claimsIn,
+  fieldsOfClaim,
+  hashOfToken,
+  type TableName,
+} from './claim-table.ts'
+import { ID_RULES, tokenOfMatch } from './id-claims.ts'
 import { isRecordLost } from './lost-records.ts'
 import { type OptionDeps, oldestTimestamp, optionsQueueOf } from '../coordinator/option-services.ts'
 
@@ -46,12 +57,16 @@ export class Deduplicator {
 
   /** Resolves once the claims are committed. */
   async claim(request: ClaimIdsRequest): Promise<ClaimIdsResponse> {
-    const { topic, topicId, partition, leaderEpoch, claims, forgetFrom } = request
+    const { topic, topicId, partition, leaderEpoch, forgetFrom, hasCustomIds = false } = request
+    const claims = hasCustomIds ? request.claims : this.#onTestClock(request.claims)
     const { queues, view, catchUp } = this.#broker
     const queueId = optionsQueueOf(request)
-    if (forgetFrom !== undefined) await this.#remove(topic, queueId, (table) => table.forget(partition, leaderEpoch, forgetFrom))
+    if (forgetFrom !== undefined)
+      for (const name of ['dedupe', 'ids'] as const)
+        await this.#remove(topic, queueId, name, (table) => table.forget(partition, leaderEpoch, forgetFrom))
+    if (hasCustomIds) await queues.enable('custom-ids')
     await catchUp.ensurePartitions(topic, [{ partition }])
-    await this.#forgetLost(request)
+    await this.#forgetLost({ ...request, claims })
     return queues.coordinator.change(topic, queueId, (state, claimedMs) => {
       const source = topicById(view.image, topicId)
       // The records of a deposed leader may be lost, and its successor may have removed their claims already.
@@ -61,14 +76,20 @@ export class Deduplicator {
         })
       const [windowMs, max] = [source.config.dedupeWindowMs, this.#capacityOf(state)]
       const nearMs = (this.#evictions.get(state)?.watermarkMs ?? 0) + Math.max(windowMs, EVICT_MS)
+      const idsMax = hasCustomIds ? queues.ids.capacityOf(state.options) : 0
       const rules: ClaimRules = {
-        windowMs,
+        windowMs: hasCustomIds ? ID_RULES.windowMs : windowMs,
         // Half of the room is kept for the partitions that are furthest behind, because no claim is evicted until those advance.
-        hasRoom: (size, timestampMs) => size <= (timestampMs <= nearMs ? max : max / 2),
+        hasRoom: (size, timestampMs) => size <= (hasCustomIds ? idsMax : timestampMs <= nearMs ? max : max / 2),
         isLost: (first) => gapAt(gapsOf(source, first.partition), first.offset) !== undefined,
       }
-      const { records, ...result } = state.options.claims.claim({ partition, leaderEpoch, claims, claimedMs }, rules)
-      return { records: records.map((record) => ({ ...queueId, ...record })), respond: () => result }
+      const table = state.options.table(tableOf(request))
+      const { records, count, duplicates } = table.claim({ partition, leaderEpoch, claims, claimedMs }, rules)
+      const hashed = duplicates.map(({ timestampMs, ...first }) => {
+        const token = hasCustomIds && tokenOfMatch(claims.subarray(first.index * CLAIM_BYTES), { ...first, timestampMs })
+        return token === false ? first : { ...first, tokenHash: hashOfToken(token) }
+      })
+      return { records: records.map((record) => ({ ...queueId, ...record })), respond: () => ({ count, duplicates: hashed }) }
     })
   }
 
@@ -84,7 +105,7 @@ export class Deduplicator {
       if (lookups !== undefined) {
         if (lookups.length % CLAIM_BYTES !== 0) throw invalidRequest(`a claim must have ${CLAIM_BYTES} bytes`)
         const windowMs = topicById(this.#broker.view.image, id.topicId)?.config.dedupeWindowMs ?? 0
-        const found = claims.lookUp(lookups, { windowMs, isLost: () => false })
+        const found = claims.lookUp(this.#onTestClock(lookups), { windowMs, isLost: () => false })
         return { records: [], respond: () => ({ offsets: [], nextSlot: 0, found }) }
       }
       if (claim === undefined && offsets.length === 0)
@@ -103,7 +124,7 @@ export class Deduplicator {
   tick(state: QueueState): void {
     const { runtime } = this.#broker
     const eviction = this.#evictions.get(state) ?? { endedMs: Number.NEGATIVE_INFINITY, watermarkMs: 0 }
-    const isCrowded = state.options.claimCount + 1 > this.#capacityOf(state) / 2
+    const isCrowded = state.options.claims.size + 1 > this.#capacityOf(state) / 2
     this.#evictions.set(state, eviction)
     if (runtime.clock.monotonic() < eviction.endedMs + (isCrowded ? CROWDED_EVICT_MS : EVICT_MS)) return
     eviction.endedMs = Number.POSITIVE_INFINITY
@@ -114,7 +135,18 @@ export class Deduplicator {
 
   #capacityOf({ options }: QueueState): number {
     const { queues, config } = this.#broker
-    return queues.coordinator.capacity(config.queues.dedupeIds, options.claimCount, DEDUPE_ID)
+    return queues.coordinator.capacity(config.queues.dedupeIds, options.claims.size, DEDUPE_ID)
+  }
+
+  /** Adds to each timestamp how far a test had advanced the clock at that time. */
+  #onTestClock(claims: Buffer): Buffer {
+    const { testClock } = this.#broker.queues
+    if (testClock === undefined || testClock.offsetMs === 0) return claims
+    const advanced = claimsIn(claims).map((claim) => {
+      const { offset, timestampMs, tokenHash } = fieldsOfClaim(claim)
+      return claimFrom(claim, offset, timestampMs + testClock.offsetAt(timestampMs), tokenHash)
+    })
+    return Buffer.concat(advanced)
   }
 
   /** Removes the matching claims whose records other partitions have lost. Their new leaders do that only once they serve a worker. */
@@ -122,9 +154,9 @@ export class Deduplicator {
     const source = topicById(this.#broker.view.image, request.topicId)
     if (!source?.partitions.some(({ leaderEpoch }, partition) => partition !== request.partition && leaderEpoch > 0)) return
     const queueId = optionsQueueOf(request)
-    const rules = { windowMs: source.config.dedupeWindowMs, isLost: () => false }
+    const rules = request.hasCustomIds === true ? ID_RULES : { ...ID_RULES, windowMs: source.config.dedupeWindowMs }
     const matches = await this.#broker.queues.coordinator.inspect(queueId, ({ state }) =>
-      state.options.claims.matches(request.claims, rules),
+      state.options.table(tableOf(request)).matches(request.claims, rules),
     )
     const doubtful = matches
       .filter(
@@ -135,7 +167,9 @@ export class Deduplicator {
       for (const { leaderEpoch, ...position } of ofEpoch) {
         // A log loses only its end.
         if (!(await isRecordLost(this.#broker, source, position, leaderEpoch))) break
-        await this.#remove(source.name, queueId, (table) => table.forget(position.partition, leaderEpoch + 1, position.offset))
+        await this.#remove(source.name, queueId, tableOf(request), (table) =>
+          table.forget(position.partition, leaderEpoch + 1, position.offset),
+        )
       }
   }
 
@@ -149,14 +183,18 @@ export class Deduplicator {
     const claimedMs = isCrowded ? Number.POSITIVE_INFINITY : (broker.time.atLeast() ?? 0) - keptMs
     if (options.claims.evict(Number.POSITIVE_INFINITY, claimedMs, 1).length === 0) return
     eviction.watermarkMs = await oldestTimestamp(broker, queueId, await listQueues(broker, queueId, 0), 'nextOffset')
-    await this.#remove(source.name, queueId, (table) => table.evict(eviction.watermarkMs - keptMs, claimedMs, PAGES_MAX))
+    await this.#remove(source.name, queueId, 'dedupe', (table) => table.evict(eviction.watermarkMs - keptMs, claimedMs, PAGES_MAX))
   }
 
-  async #remove(topic: string, queueId: QueueId, select: (table: ClaimTable) => readonly ClaimRecord[]): Promise<void> {
+  async #remove(topic: string, queueId: QueueId, name: TableName, select: (table: ClaimTable) => readonly ClaimRecord[]): Promise<void> {
     for (let count = PAGES_MAX; count === PAGES_MAX;)
       count = await this.#broker.queues.coordinator.change(topic, queueId, ({ options }) => {
-        const records = select(options.claims).slice(0, PAGES_MAX)
+        const records = select(options.table(name)).slice(0, PAGES_MAX)
         return { records: records.map((record) => ({ ...queueId, ...record })), respond: () => records.length }
       })
   }
+}
+
+function tableOf({ hasCustomIds }: ClaimIdsRequest): TableName {
+  return hasCustomIds === true ? 'ids' : 'dedupe'
 }

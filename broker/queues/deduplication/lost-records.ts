@@ -31,7 +31,7 @@ export async function isRecordLost(
 export async function hasDiverged(broker: JobRequestsDeps, { source, queueId }: QueuePlace, progress: QueueProgress | undefined) {
   const { partition } = queueId
   if (progress?.leaderEpoch === undefined || progress.leaderEpoch === source.partitions[partition]?.leaderEpoch) return false
-  return isRecordLost(broker, source, { partition, offset: progress.nextOffset - 1 }, progress.leaderEpoch)
+  return isRecordLost(broker, source, { partition, offset: (progress.aheadOffset ?? progress.nextOffset) - 1 }, progress.leaderEpoch)
 }
 
 /** The hashes of the tokens of the records at `offsets`. Omits deleted records, and reads none if the leader has never changed. */

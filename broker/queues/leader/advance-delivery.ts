@@ -160,7 +160,7 @@ export function reportOn(id: number, offset: number, endOffset: number | undefin
     return { id, isUnused: false, offsets: (count < 0 ? jobs : jobs.slice(0, count)).map((job) => job.offset) }
   }
   const [job] = jobs
-  const { token = '', expiresMs = 0, hasDependencies = false, claim, problem } = job?.options ?? {}
-  const isPlain = job?.offset === offset && expiresMs === 0 && !hasDependencies && claim === undefined && problem === undefined
+  const { token = '', expiresMs = 0, hasDependencies = false, claim, problem, priority } = job?.options ?? {}
+  const isPlain = job?.offset === offset && expiresMs === 0 && !hasDependencies && (claim ?? problem ?? priority) === undefined
   return { id, isUnused: false, token: isPlain ? token : undefined, offsets: [] }
 }

@@ -19,6 +19,8 @@ export interface FilteredScan<Match> {
   readonly group: string
   readonly filter: DecodingFilter | undefined
   readonly from: number
+  /** Default: the last stable offset. */
+  readonly endOffset?: number | undefined
   /** The scan ends at this number of matches. */
   readonly count: number
   /** Converts a record that matches, or is malformed and so may match. The reader's memory reservation covers it only until the next step. */
@@ -43,7 +45,7 @@ export async function scanFiltered<Match>(reader: RecordReader, scan: FilteredSc
   const filtered: number[] = []
   let [upTo, recordCount, bytes] = [scan.from, 0, 0]
   for (;;) {
-    const range = await reader.ahead(upTo, STEP_RECORDS, recordCount === 0 && mayContinue())
+    const range = await reader.ahead(upTo, STEP_RECORDS, recordCount === 0 && mayContinue(), scan.endOffset)
     for (const record of range.records) {
       const { offset } = record
       if (matches.length >= count) return { upTo: offset, matches, filtered }

@@ -14,6 +14,7 @@ import { type DecodingFilter, MALFORMED_REASON } from '../../records/decoding-fi
 import { BatchReader } from './batch-reader.ts'
 import type { ScannedJob, ScannedRange } from '../state/intake.ts'
 import type { JobRequest } from './job-request.ts'
+import type { LeaderOptionsParts } from './leader-options.ts'
 import { failingOptions, optionsOf } from './record-options.ts'
 import { scanFiltered } from './filtered-scan.ts'
 import { type FoundRecords, RecordReader } from './record-reader.ts'
@@ -25,8 +26,14 @@ import type { QueueStatus, RoundPolicy, WorkerResponse } from '../state/round.ts
  */
 const ORDERED_SCAN_RECORDS = 1000
 
-/** The number of records per scan with `ordering: 'latest'` while the queue is at its limit of unfinished jobs, and admits few of them. */
+/** The number of records per scan towards a `scanTarget` while the queue is at its limit of unfinished jobs, and admits few of them. */
 const AT_LIMIT_SCAN_RECORDS = 100
+
+/** The number of records per scan while keys take turns, unless the queue is at its limit. */
+const TURNS_SCAN_RECORDS = 10_000
+
+/** While jobs have priorities, the scan reads ahead until the queue has this many ready jobs. They need no second read and no marker. */
+const PRIORITIZED_READY_MAX = 10_000
 
 export interface ScanDemand {
   readonly requests: readonly JobRequest[]
@@ -35,8 +42,8 @@ export interface ScanDemand {
   readonly hasMixedOrdering: boolean
   readonly policy: RoundPolicy | undefined
   readonly filter: DecodingFilter | undefined
-  /** True if the ready jobs were too few in the last round, because their keys are at their limit. */
-  readonly isShortOfJobs: boolean
+  /** The highest priority that an unread record may have. */
+  readonly unreadPriority: number
   /** The minimum size of a scan, if recent records were duplicates, overdue or blocked. */
   readonly aheadCount: number
 }
@@ -54,9 +61,12 @@ export interface LeasedRecords {
   readonly batches: readonly Buffer[]
 }
 
+type QueueContext = Pick<LeaderOptionsParts, 'name' | 'testClock'>
+
 export class JobReader {
   readonly #partition: Partition
   readonly #group: string
+  readonly #testClock: QueueContext['testClock']
   readonly #mayWaitForMemory: () => boolean
   readonly #records: RecordReader
   /** A separate reader for rescanning the backlogs of keys. Those records are at lower offsets than the ones that `#records` has cached. */
@@ -67,10 +77,17 @@ export class JobReader {
   /** The end of the last scan for new jobs. */
   #scannedUpTo = 0
 
-  constructor(partition: Partition, group: string, memory: ReadMemory, mayWaitForMemory: () => boolean, timers: Pick<Timers, 'nextTurn'>) {
+  constructor(
+    partition: Partition,
+    queue: QueueContext,
+    memory: ReadMemory,
+    mayWaitForMemory: () => boolean,
+    timers: Pick<Timers, 'nextTurn'>,
+  ) {
     this.#timers = timers
     this.#partition = partition
-    this.#group = group
+    this.#group = queue.name.group
+    this.#testClock = queue.testClock
     this.#mayWaitForMemory = mayWaitForMemory
     this.#records = new RecordReader(partition, memory)
     this.#rescanner = new RecordReader(partition, memory)
@@ -86,7 +103,7 @@ export class JobReader {
   async scan(status: QueueStatus, demand: ScanDemand): Promise<Scan> {
     const { requests, hasMixedOrdering, policy, filter } = demand
     const from = Math.max(status.nextOffset, this.#partition.records.logStartOffset)
-    const isOrdered = status.hasBacklogs || hasMixedOrdering || (policy?.perKey ?? 0) > 0 || requests.some((request) => request.isOrdered)
+    const isOrdered = status.hasBacklogs || hasMixedOrdering || usesKeys(policy) || requests.some((request) => request.isOrdered)
     const isLatest = policy?.ordering === 'latest'
     let missingCount = this.#missingCount(status, demand, isOrdered)
     if (missingCount <= 0) return { from, upTo: from, jobs: [] }
@@ -106,10 +123,16 @@ export class JobReader {
     return range
   }
 
-  #missingCount(status: QueueStatus, { wantedCount, policy, isShortOfJobs }: ScanDemand, isOrdered: boolean): number {
+  #missingCount(status: QueueStatus, { wantedCount, policy, unreadPriority }: ScanDemand, isOrdered: boolean): number {
     if (wantedCount === 0 || status.isFull || status.isRechecking === true) return 0
-    if (policy?.ordering === 'latest') return status.nextOffset < this.#scannedUpTo ? AT_LIMIT_SCAN_RECORDS : ORDERED_SCAN_RECORDS
-    if (status.hasMore && status.needsScan !== true && !isShortOfJobs) return wantedCount - status.readyCount
+    if (policy?.scanTarget !== undefined) {
+      if (status.nextOffset < this.#scannedUpTo) return Math.max(AT_LIMIT_SCAN_RECORDS, policy.ordering === 'latest' ? 0 : wantedCount)
+      return policy.ordering === 'latest' ? ORDERED_SCAN_RECORDS : TURNS_SCAN_RECORDS
+    }
+    const readsAhead = unreadPriority > (status.nextPriority ?? 0) || status.aheadOffset !== undefined
+    if (readsAhead && status.readyCount < PRIORITIZED_READY_MAX && status.nextOffset >= this.#scannedUpTo)
+      return Math.max(ORDERED_SCAN_RECORDS, wantedCount)
+    if (status.hasMore && status.needsScan !== true) return wantedCount - status.readyCount
     return isOrdered ? Math.max(ORDERED_SCAN_RECORDS, wantedCount) : wantedCount
   }
 
@@ -118,6 +141,14 @@ export class JobReader {
     const start = Math.max(offset, this.#partition.records.logStartOffset)
     const range = await this.#scanRecords(this.#rescanner, start, ORDERED_SCAN_RECORDS, filter, needsDigests ? withDigest : withKey)
     // Allow the rescanner's cache to be evicted, because `#records` may be waiting for that memory.
+    this.#rescanner.idle()
+    return range
+  }
+
+  /** Scans some of the records from `from` to `endOffset` (exclusive), which the queue has not reached yet. */
+  async scanAhead(from: number, endOffset: number, filter: DecodingFilter | undefined, policy: RoundPolicy): Promise<Scan> {
+    const keyed = usesKeys(policy) ? withKey : withoutKey
+    const range = await this.#scanRecords(this.#rescanner, from, ORDERED_SCAN_RECORDS, filter, keyed, endOffset)
     this.#rescanner.idle()
     return range
   }
@@ -143,19 +174,20 @@ export class JobReader {
     count: number,
     filter: DecodingFilter | undefined,
     keyed: (record: RecordView) => ScannedJob,
+    endOffset?: number,
   ): Promise<Scan> {
     const convert = (record: RecordView, isMalformed = false): ScannedJob => {
       // The job never runs, so it needs no key. With one, it could wait for other jobs or supersede them.
       if (isMalformed) return { ...withoutKey(record), options: failingOptions(record, this.#partition.topic, MALFORMED_REASON) }
-      const options = record.headers.length === 0 ? undefined : optionsOf(record, this.#partition)
+      const options = record.headers.length === 0 ? undefined : optionsOf(record, this.#partition, this.#testClock?.offsetMs)
       return options === undefined ? keyed(record) : { ...keyed(record), options }
     }
     if (filter === undefined) {
-      const { upTo, records } = await reader.ahead(from, count, this.#mayWaitForMemory())
+      const { upTo, records } = await reader.ahead(from, count, this.#mayWaitForMemory(), endOffset)
       if (!records.some((record) => isForOtherGroup(record, this.#group)))
         return { from, upTo, jobs: records.map((record) => convert(record)) }
     }
-    const scan = { group: this.#group, filter, from, count, convert, mayContinue: this.#mayWaitForMemory, timers: this.#timers }
+    const scan = { group: this.#group, filter, from, endOffset, count, convert, mayContinue: this.#mayWaitForMemory, timers: this.#timers }
     const { matches, ...range } = await scanFiltered(reader, scan)
     return { from, jobs: matches, ...range }
   }
@@ -170,7 +202,11 @@ export class JobReader {
     const [recordOffsets, batchOffsets] = [offsetsFor(false), offsetsFor(true)]
     this.#checkCommitted(Math.max(recordOffsets.at(-1) ?? -1, batchOffsets.at(-1) ?? -1))
     const maxBytes = requests.reduce((sum, request) => sum + request.maxBytes, 0)
-    const found = await this.#records.at(recordOffsets, maxBytes, this.#mayWaitForMemory())
+    let found = await this.#records.at(recordOffsets, maxBytes, this.#mayWaitForMemory())
+    const from = responses.find(({ leased }, at) => leased.length > 0 && requests[at]?.takesBatches !== true)?.leased[0]?.offset ?? 0
+    // The most urgent job comes first in its response, so older jobs must not use up the memory for its record.
+    if (from >= found.upTo && from > (recordOffsets[0] as number))
+      found = { ...(await this.#records.at(recordOffsets.slice(recordOffsets.indexOf(from)), maxBytes, this.#mayWaitForMemory())), from }
     this.#isShortOfMemory = found.records.size === 0 && Number.isFinite(found.upTo)
     return { found, batches: batchOffsets.length === 0 ? [] : await this.#batches.at(batchOffsets) }
   }
@@ -203,6 +239,10 @@ export class JobReader {
     const message = `cannot deliver job ${offset} of ${name} yet: the last stable offset on this node is ${stableOffset}`
     throw new TidemarkError('OFFSET_NOT_AVAILABLE', message, { retryAfterMs: 100 })
   }
+}
+
+function usesKeys(policy: RoundPolicy | undefined): boolean {
+  return policy !== undefined && (policy.perKey > 0 || policy.scanTarget !== undefined)
 }
 
 function withoutKey({ offset }: RecordView): ScannedJob {

@@ -22,11 +22,12 @@ const AHEAD_RECORDS_MAX = 1000
 
 const DENIED = 'a worker may not read one of its dependencies'
 
-export type ClaimCall = Pick<ClaimIdsRequest, 'leaderEpoch' | 'claims' | 'forgetFrom'>
+export type ClaimCall = Pick<ClaimIdsRequest, 'leaderEpoch' | 'claims' | 'forgetFrom' | 'hasCustomIds'>
 
 export interface LeaderOptionsParts {
   readonly name: { readonly topic: string; readonly group: string }
   readonly time: Pick<ClusterTime, 'now'>
+  readonly testClock?: { readonly offsetMs: number } | undefined
   readonly claim: (call: ClaimCall) => Promise<Sent<ClaimIdsResponse>>
   /** Returns those of the offsets whose jobs have finished. */
   readonly finishedAmong: (offsets: readonly number[]) => Promise<readonly number[]>
@@ -68,8 +69,8 @@ export class LeaderOptions {
   }
 
   /** Call with each response of a coordinator that has accepted this leader. */
-  accepted(leaderEpoch: number, { nextOffset }: QueueStatus): void {
-    const epoch = (this.#epoch ??= { leaderEpoch, forgetFrom: nextOffset, isForgetting: false })
+  accepted(leaderEpoch: number, { nextOffset, aheadOffset = nextOffset }: QueueStatus): void {
+    const epoch = (this.#epoch ??= { leaderEpoch, forgetFrom: aheadOffset, isForgetting: false })
     if (epoch.forgetFrom === undefined || epoch.isForgetting) return
     epoch.isForgetting = true
     this.#claim([]).catch(() => (epoch.isForgetting = false))
@@ -89,18 +90,12 @@ export class LeaderOptions {
     const firstIndex = jobs.findIndex(({ options }) => options !== undefined)
     // The position of the queue can still change until the coordinator has accepted this leader.
     if (this.#epoch === undefined || this.#clock.monotonic() < (this.#stall?.untilMs ?? 0)) return cut(range, jobs, firstIndex)
-    const claiming = [...jobs.keys()].filter((at) => jobs[at]?.options?.claim !== undefined)
     try {
-      const claims = claiming.map((at) => jobs[at]?.options?.claim as Buffer)
-      const { count, duplicates } = claims.length === 0 ? { count: 0, duplicates: [] } : await this.#claim(claims)
-      for (const { index, ...duplicateOf } of duplicates) {
-        const { options, ...job } = jobs[claiming[index] as number] as ScannedJob
-        jobs[claiming[index] as number] = { ...job, options: options && { ...options, duplicateOf } }
-      }
+      const count = await this.#markDuplicates(jobs, await this.#markDuplicates(jobs, jobs.length, false), true)
       const nowMs = this.#parts.time.now()
       this.aheadCount = Math.min(AHEAD_RECORDS_MAX, 2 * jobs.filter((job) => !isRunnable(job, nowMs)).length)
-      this.#stall = count < claims.length ? { untilMs: this.#clock.monotonic() + STALL_MS, isDedupeFull: true } : undefined
-      return cut(range, jobs, claiming[count] ?? jobs.length)
+      this.#stall = count < jobs.length ? { untilMs: this.#clock.monotonic() + STALL_MS, isDedupeFull: true } : undefined
+      return cut(range, jobs, count)
     } catch (caught) {
       const error = TidemarkError.from(caught)
       // Workers report an error that needs an operator, but their settlements must still be applied.
@@ -139,9 +134,24 @@ export class LeaderOptions {
     }
   }
 
-  async #claim(claims: readonly Buffer[]): Promise<Sent<ClaimIdsResponse>> {
+  /** Claims one kind of ids for the first `max` jobs. Returns the number of jobs that can be admitted. */
+  async #markDuplicates(jobs: ScannedJob[], max: number, hasCustomIds: boolean): Promise<number> {
+    const isClaiming = ({ options }: ScannedJob): boolean => options?.claim !== undefined && options.hasCustomId === hasCustomIds
+    const claiming = [...jobs.keys()].filter((at) => at < max && isClaiming(jobs[at] as ScannedJob))
+    if (claiming.length === 0) return max
+    const claims = claiming.map((at) => jobs[at]?.options?.claim as Buffer)
+    const { count, duplicates } = await this.#claim(claims, hasCustomIds || undefined)
+    for (const { index, ...duplicateOf } of duplicates) {
+      const { options, ...job } = jobs[claiming[index] as number] as ScannedJob
+      jobs[claiming[index] as number] = { ...job, options: options && { ...options, duplicateOf } }
+    }
+    return claiming[count] ?? max
+  }
+
+  async #claim(claims: readonly Buffer[], hasCustomIds?: true): Promise<Sent<ClaimIdsResponse>> {
     const epoch = this.#epoch as Epoch
-    const result = await this.#parts.claim({ leaderEpoch: epoch.leaderEpoch, forgetFrom: epoch.forgetFrom, claims: Buffer.concat(claims) })
+    const { leaderEpoch, forgetFrom } = epoch
+    const result = await this.#parts.claim({ leaderEpoch, forgetFrom, hasCustomIds, claims: Buffer.concat(claims) })
     epoch.forgetFrom = undefined
     return result
   }

@@ -50,10 +50,11 @@ class StrictestLimit {
   }
 }
 
+/** How long workers wait for the scan of a backlog to find all keys. After that, the keys that are known so far take turns. */
+const TURNS_WAIT_MS = 10_000
+
 export class LeaderPolicies {
   readonly slot: RateSlot
-  /** True if the last round with `limits.perKey` leased fewer jobs than it could have. The scan must then look for other keys. */
-  isShortOfJobs = false
   /** True if the pool holds back other queues under its rate limit, because this partition has jobs. */
   hasDemand = false
   readonly #shared: SharedQueue
@@ -62,6 +63,8 @@ export class LeaderPolicies {
   readonly #perKey = new StrictestLimit(Math.min)
   readonly #startIntervalMs = new StrictestLimit(Math.max)
   readonly #concurrency = new StrictestLimit(Math.min)
+  readonly #keyIntervalMs = new StrictestLimit(Math.max)
+  readonly #fairness = new StrictestLimit(Math.max)
   /** The pool that workers have requested recently. It is not replaced by another one before `untilMs`. */
   #sharing: { readonly pool: RankedQueue; readonly untilMs: number } | undefined
   /** True if the last worker with `sharedLimits` has requested another pool. */
@@ -70,8 +73,10 @@ export class LeaderPolicies {
   #pauseEndMs: number | undefined
   /** The queue's filter, which may be empty. Undefined until it has been looked up. */
   #filter: DecodingFilter | undefined
-  /** With `ordering: 'latest'`, the offset that the scan must reach before jobs are leased. */
+  /** See `RoundPolicy`. */
   #scanTarget: number | undefined
+  /** Since when (monotonic) the scan has not reached its target. */
+  #behindSinceMs: number | undefined
 
   constructor(shared: SharedQueue, clock: Clock, createFilter: (conditions: readonly string[]) => DecodingFilter) {
     this.#createFilter = createFilter
@@ -119,7 +124,7 @@ export class LeaderPolicies {
   reset(): void {
     this.#filter = undefined
     this.#pauseEndMs = undefined
-    this.#scanTarget = undefined
+    this.#scanTarget = this.#behindSinceMs = undefined
   }
 
   /** Records the limits of a request. Settlements count too, because a busy worker requests no jobs. */
@@ -133,6 +138,8 @@ export class LeaderPolicies {
       this.#perKey.record(policy.perKey, nowMs)
       this.#concurrency.record(policy.concurrency, nowMs)
       this.#startIntervalMs.record(policy.startIntervalMs, nowMs)
+      this.#keyIntervalMs.record(policy.keyIntervalMs ?? 0, nowMs)
+      this.#fairness.record(Number(policy.isFair === true), nowMs)
     }
     this.slot.setInterval(this.#startIntervalMs.at(nowMs))
   }
@@ -164,15 +171,27 @@ export class LeaderPolicies {
   }
 
   /** The policy of a round, without its rate limit. Undefined if no request wants jobs. */
-  policyOf(requests: readonly JobRequest[], isMixed: boolean, stableOffset: number): RoundPolicy | undefined {
+  policyOf(
+    requests: readonly JobRequest[],
+    isMixed: boolean,
+    stableOffset: number,
+    status: QueueStatus | undefined,
+  ): RoundPolicy | undefined {
     const wanting = requests.filter(({ wanted }) => wanted.max > 0)
     const [first] = wanting
-    if (first === undefined) return isMixed ? { ordering: 'key', perKey: 0 } : undefined
+    if (first === undefined && !isMixed) return undefined
     for (const request of wanting) this.record(request)
+    const nowMs = this.#clock.monotonic()
+    const limits = { isFair: this.#fairness.at(nowMs) > 0 || undefined, keyIntervalMs: this.#keyIntervalMs.at(nowMs) || undefined }
+    if (first === undefined) return { ordering: 'key', perKey: 0, ...limits }
     const agrees = !isMixed && wanting.every((request) => orderingOf(request) === orderingOf(first))
     const ordering = agrees ? orderingOf(first) : 'key'
-    this.#scanTarget = ordering === 'latest' ? (this.#scanTarget ?? stableOffset) : undefined
-    return { ordering, perKey: this.#perKey.at(this.#clock.monotonic()), scanTarget: this.#scanTarget }
+    const perKey = this.#perKey.at(nowMs)
+    const takesTurns = (ordering === 'none' && perKey > 0) || limits.isFair || limits.keyIntervalMs !== undefined || status?.takesTurns
+    this.#scanTarget = ordering === 'latest' || takesTurns === true ? (this.#scanTarget ?? stableOffset) : undefined
+    this.#behindSinceMs = this.#scanTarget === undefined ? undefined : (this.#behindSinceMs ?? nowMs)
+    const hasWaited = ordering !== 'latest' && nowMs - (this.#behindSinceMs ?? nowMs) > TURNS_WAIT_MS
+    return { ordering, perKey, ...limits, scanTarget: hasWaited ? 0 : this.#scanTarget }
   }
 
   get hasRate(): boolean {
@@ -198,11 +217,10 @@ export class LeaderPolicies {
   }
 
   /** Records the result of a round. Returns false if its jobs must be released, because their time slot is long past. */
-  complete(policy: RoundPolicy | undefined, requests: readonly JobRequest[], { answers, nextOffset }: RoundResponse): boolean {
+  complete(policy: RoundPolicy | undefined, { answers, nextOffset }: RoundResponse): boolean {
     if (policy === undefined) return true
     const count = answers.reduce((sum, { leased }) => sum + leased.length, 0)
-    const wantedCount = requests.reduce((sum, { wanted }) => sum + wanted.max, 0)
-    this.isShortOfJobs = policy.perKey > 0 && count < Math.min(wantedCount, policy.startsMax ?? wantedCount)
+    if (nextOffset >= (this.#scanTarget ?? 0)) this.#behindSinceMs = undefined
     if (count > 0 || nextOffset >= (this.#scanTarget ?? 0)) this.#scanTarget = undefined
     return policy.startsMax === undefined || this.slot.use(count)
   }

@@ -28,7 +28,7 @@ export function splitOverdue(leased: readonly DecidedLease[], elapsedMs: number)
  */
 export function packRecords(
   leased: readonly DecidedLease[],
-  { records, upTo }: FoundRecords,
+  { records, upTo, from = 0 }: FoundRecords,
   maxBytes: number,
   elapsedMs: number,
 ): PackedJobs {
@@ -37,7 +37,7 @@ export function packRecords(
   let bytes = 0
   for (const [at, { offset, attempt, leaseMs, isSuspect, isLast, uncountedAttempts, isReserved, isAhead }] of leased.entries()) {
     const record = records.get(offset)
-    if (record === undefined && offset >= upTo) return { jobs, bytes, excess: leased.slice(at), gone }
+    if (record === undefined && (offset >= upTo || offset < from)) return { jobs, bytes, excess: leased.slice(at), gone }
     if (record === undefined) {
       gone.push({ offset, attempt, outcome: { kind: 'gone' } })
       continue
@@ -63,7 +63,8 @@ export function packRecords(
  * Builds a worker's response from the whole log batches that contain its leased jobs, up to `maxBytes`. `batches` must be in offset order,
  * and may include batches for other workers.
  */
-export function packBatches(leased: readonly DecidedLease[], batches: readonly Buffer[], maxBytes: number): PackedJobs {
+export function packBatches(unsorted: readonly DecidedLease[], batches: readonly Buffer[], maxBytes: number): PackedJobs {
+  const leased = unsorted.toSorted((a, b) => a.offset - b.offset)
   const packed: DecidedLease[] = []
   const gone: Settlement[] = []
   const included: Buffer[] = []

@@ -25,6 +25,7 @@ import { LeaderOptions, type LeaderOptionsParts } from './leader-options.ts'
 import { OrderingMonitor } from '../coordinator/ordering-monitor.ts'
 import { packBatches, packRecords, splitOverdue } from './pack-jobs.ts'
 import { PendingCall, type ResponseCallback } from './pending-call.ts'
+import { PriorityScans, type UrgentScan } from './priority-scans.ts'
 import { LeaderPolicies, orderingOf, type SharedQueue } from './leader-policies.ts'
 import {
   type DecidedLease,
@@ -98,6 +99,8 @@ export interface PartitionQueueParts extends JobSharesParts {
   readonly decide: (request: RoundRequest) => Promise<RoundResponse>
   /** Whether the queue is new and its partition was added after the group started. */
   readonly isAddedLater: () => Promise<boolean>
+  /** Whether all nodes can store jobs that overtake unread records. */
+  readonly supportsPriorities: () => boolean
   readonly shared: SharedQueue
   readonly options: LeaderOptionsParts
   readonly createFilter: (conditions: readonly string[]) => DecodingFilter
@@ -115,6 +118,7 @@ export class PartitionQueue {
   readonly #ordering: OrderingMonitor
   readonly #policies: LeaderPolicies
   readonly #options: LeaderOptions
+  readonly #priorities: PriorityScans
   readonly #advance: AdvanceDelivery
   readonly #shares: JobShares
   /** The pending worker requests, in order of arrival. */
@@ -132,9 +136,10 @@ export class PartitionQueue {
     this.#parts = parts
     this.#isPaused = parts.isPaused
     this.#view = new CoordinatorView(parts.partition, parts.clock)
-    this.#reader = new JobReader(parts.partition, parts.options.name.group, parts.readMemory, () => this.#mayWaitForMemory, parts.timers)
+    this.#reader = new JobReader(parts.partition, parts.options, parts.readMemory, () => this.#mayWaitForMemory, parts.timers)
     this.#policies = new LeaderPolicies(parts.shared, parts.clock, parts.createFilter)
     this.#options = new LeaderOptions(parts.options, parts.clock, parts.log)
+    this.#priorities = new PriorityScans(parts.partition, parts.clock)
     this.#ordering = new OrderingMonitor(parts.clock)
     this.#advance = new AdvanceDelivery(parts, () => this.#submitOwn(EMPTY_CALL))
     this.#shares = new JobShares(parts, this.#view, () => this.#leasesNothing)
@@ -369,17 +374,7 @@ export class PartitionQueue {
       const { isLeaderAccepted, status } = this.#view
       if (status?.advanceLeaseId !== undefined && status.advanceLeaseId !== this.#advance.report?.id)
         await this.#inheritAdvanceLease(status.advanceLeaseId, status, requests)
-      let policy = this.#policies.policyOf(requests, this.#ordering.isMixed, partition.stableOffset)
-      const rescanned = await this.#rescan(requests, policy)
-      let scanned = await this.#scan(requests, policy)
-      if (this.#options.concerns(scanned)) scanned = await this.#options.authorize(scanned, requests)
-      const warning = rescanned?.warning ?? scanned.warning
-      const blockedUntilMs = this.#reviewScans(requests, scanned, rescanned)
-      if (this.#options.concerns(scanned)) scanned = await this.#options.prepare(scanned, requests)
-      const { stalledUntilMs = blockedUntilMs, isDedupeFull } = this.#options
-      if (stalledUntilMs !== undefined && policy?.scanTarget !== undefined) policy = { ...policy, scanTarget: scanned.upTo }
-      if (policy !== undefined && this.#policies.hasRate)
-        policy = { ...policy, startsMax: await this.#policies.allowedStarts(status, requests) }
+      const { policy, scanned, rescanned, urgent, warning, stalledUntilMs } = await this.#readRound(requests)
       // Check leadership again, because the leader epoch may have changed while the records were being read.
       partition.checkLeadership(leader.epoch)
       const delivery = this.#deliverInAdvance(calls, scanned, policy)
@@ -389,7 +384,8 @@ export class PartitionQueue {
         calls: this.#shares.workerCallsOf(calls, scanned),
         scanned,
         rescanned,
-        isDedupeFull,
+        urgent,
+        isDedupeFull: this.#options.isDedupeFull,
         fromEnd: requests.some(({ fromEnd }) => fromEnd),
         hasMixedOrdering: this.#ordering.isMixed,
         policy,
@@ -407,12 +403,13 @@ export class PartitionQueue {
       // A first round that only retires ids may have found no queue, in which case the response has no valid position.
       if (status !== undefined || !onlyRetires(requests))
         this.#view.update(response, scanned, stalledUntilMs, rescanned?.blocked !== undefined)
+      if (urgent !== undefined) this.#priorities.complete(urgent, response.hasAdmittedUrgent === true)
       if (this.#view.isLeaderAccepted) this.#options.accepted(leader.epoch, response)
       // Until the coordinator has accepted this leader's epoch, it leases no jobs and only reports the queue's position. Such a round does
       // not count as a try.
-      if (isLeaderAccepted) for (const call of calls) call.isTried = !response.hasSkippedJobs && !this.#keepsSearching(call, policy)
+      if (isLeaderAccepted) for (const call of calls) call.isTried = !response.hasSkippedJobs && !this.#keepsSearching(call, policy, urgent)
       if (this.#policies.hasDemand && !this.#view.mayHaveJobs(this.#leasesNothing)) this.#policies.endDemand()
-      const isInTime = this.#policies.complete(policy, requests, response)
+      const isInTime = this.#policies.complete(policy, response)
       await this.#deliver(calls, isInTime ? response.answers : this.#releaseAll(requests, response.answers), sentMs, warning)
     } catch (caught) {
       const error = TidemarkError.from(caught)
@@ -423,11 +420,44 @@ export class PartitionQueue {
     }
   }
 
+  /** Reads the records that a round reports, and determines its policy. */
+  async #readRound(requests: readonly JobRequest[]) {
+    const { status, isLeaderAccepted } = this.#view
+    let policy = this.#policies.policyOf(requests, this.#ordering.isMixed, this.#parts.partition.stableOffset, status)
+    const rescanned = await this.#rescan(requests, policy)
+    const mayScan = policy !== undefined && status?.isFull !== true && status?.isRechecking !== true
+    const unreadPriority = mayScan ? this.#priorities.highest(isLeaderAccepted ? status?.nextOffset : undefined) : 0
+    let scanned = await this.#scan(requests, policy, unreadPriority)
+    if (this.#options.concerns(scanned)) scanned = await this.#options.authorize(scanned, requests)
+    const warning = rescanned?.warning ?? scanned.warning
+    const blockedUntilMs = this.#reviewScans(requests, scanned, rescanned)
+    if (this.#options.concerns(scanned)) scanned = await this.#options.prepare(scanned, requests)
+    const { stalledUntilMs = blockedUntilMs } = this.#options
+    const mayOvertake = unreadPriority > 0 && stalledUntilMs === undefined && this.#parts.supportsPriorities()
+    const urgent = mayOvertake && policy?.ordering === 'none' ? await this.#scanUrgent(requests, policy, scanned) : undefined
+    if (stalledUntilMs !== undefined && policy?.scanTarget !== undefined) policy = { ...policy, scanTarget: scanned.upTo }
+    if (policy !== undefined && this.#policies.hasRate)
+      policy = { ...policy, startsMax: await this.#policies.allowedStarts(status, requests) }
+    return { policy, scanned, rescanned, urgent, warning, stalledUntilMs }
+  }
+
+  async #scanUrgent(requests: readonly JobRequest[], policy: RoundPolicy, { upTo }: Scan): Promise<UrgentScan | undefined> {
+    const { status, isLeaderAccepted } = this.#view
+    if (status === undefined || !isLeaderAccepted) return this.#priorities.unread()
+    const { filter } = this.#policies
+    const urgent = await this.#priorities.scan(status, upTo, (from, endOffset) => this.#reader.scanAhead(from, endOffset, filter, policy))
+    if (urgent === undefined || urgent.jobs.length === 0) return urgent
+    const allowed = await this.#options.authorize({ from: upTo, upTo, jobs: urgent.jobs }, requests)
+    const { jobs } = await this.#options.prepare(allowed, requests)
+    return jobs.length === urgent.jobs.length ? { ...urgent, jobs } : this.#priorities.stall()
+  }
+
   #beginEpoch(): void {
     this.#view.beginEpoch()
     this.#advance.end()
     this.#policies.reset()
     this.#options.reset()
+    this.#priorities.reset()
     // Drop the cached records, because the log may have been truncated while another node was the leader.
     this.#reader.clear()
   }
@@ -439,7 +469,7 @@ export class PartitionQueue {
 
   /** Delivers scanned jobs without calling the coordinator. Returns undefined unless an advance lease allows that. */
   #deliverInAdvance(calls: readonly PendingCall[], scanned: Scan, policy: RoundPolicy | undefined): Promise<void> | undefined {
-    const isAllowed = policy?.ordering === 'none' && policy.perKey === 0 && this.#allowsAdvanceLease
+    const isAllowed = policy?.ordering === 'none' && policy.scanTarget === undefined && this.#allowsAdvanceLease
     const taken = isAllowed ? this.#advance.take(scanned, calls) : undefined
     if (taken === undefined) return undefined
     this.#view.skipTo((taken.leased.at(-1) as DecidedLease).offset + 1)
@@ -462,11 +492,10 @@ export class PartitionQueue {
     return blocked && this.#parts.clock.monotonic() + BLOCKED_BACKOFF_MS
   }
 
-  /** Whether a call stays pending although its round leased no job to it. A filter, a limit or `latest` can take several rounds to find one. */
-  #keepsSearching({ arrivedMs }: PendingCall, policy: RoundPolicy | undefined): boolean {
+  /** Whether a call stays pending although its round leased no job to it. A filter, a limit or a priority can take several rounds. */
+  #keepsSearching({ arrivedMs }: PendingCall, policy: RoundPolicy | undefined, urgent: UrgentScan | undefined): boolean {
     if (policy === undefined) return false
-    const hasPolicy =
-      this.#policies.filter !== undefined || policy.ordering === 'latest' || policy.perKey > 0 || policy.startsMax !== undefined
+    const hasPolicy = (this.#policies.filter ?? policy.scanTarget ?? policy.startsMax ?? urgent) !== undefined
     const mayTakeRounds = hasPolicy || this.#policies.concurrency !== undefined || this.#options.aheadCount > 0
     return mayTakeRounds && this.#parts.clock.monotonic() - arrivedMs < SEARCH_MS
   }
@@ -529,17 +558,16 @@ export class PartitionQueue {
     return this.#options.authorize(range, requests)
   }
 
-  #scan(requests: readonly JobRequest[], policy: RoundPolicy | undefined): Promise<Scan> {
+  #scan(requests: readonly JobRequest[], policy: RoundPolicy | undefined, unreadPriority: number): Promise<Scan> {
     const { status } = this.#view
     if (status === undefined) return this.#initialRange(requests)
-    const { filter, isShortOfJobs } = this.#policies
     return this.#reader.scan(status, {
       requests,
       wantedCount: this.#shares.demandOf(requests),
       hasMixedOrdering: this.#ordering.isMixed,
       policy,
-      filter,
-      isShortOfJobs,
+      filter: this.#policies.filter,
+      unreadPriority,
       aheadCount: this.#options.aheadCount,
     })
   }

@@ -1,35 +1,44 @@
 /** Reads the job options of a record that the partition leader scans. Pure. */
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
-import { type JobHeaders, parseJobHeaders, tokenOf, validJobHeaders } from '../../../protocol/jobs/job-headers.ts'
+import { JOB_HEADERS, type JobHeaders, malformed, parseJobHeaders, tokenOf, validJobHeaders } from '../../../protocol/jobs/job-headers.ts'
 import { type JobRef, parseJobId, queueOfId } from '../../../protocol/jobs/job-ids.ts'
 import { murmur2 } from '../../../protocol/records/partitioner.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import { claimOf } from '../deduplication/claim-table.ts'
+import { idClaimOf } from '../deduplication/id-claims.ts'
 import type { ScannedOptions } from '../state/option-decisions.ts'
 
 /** The additional fields stay on the leader. */
 export interface RecordOptions extends ScannedOptions {
   readonly claim?: Buffer | undefined
+  /** True if `claim` is for a custom id. */
+  readonly hasCustomId?: boolean | undefined
   /** One dependency for each queue that has any. */
   readonly dependencyQueues?: readonly JobRef[] | undefined
 }
 
+/** `advancedMs` is how far a test has advanced the clock. */
 export function optionsOf(
   { headers, offset, timestampMs }: RecordView,
   partition: Pick<Partition, 'topic' | 'config'>,
+  advancedMs = 0,
 ): RecordOptions | undefined {
   try {
     const parsed = parseJobHeaders(headers, partition.topic)
     if (parsed === undefined) return undefined
-    const { dedupe, expiresMs = 0, after } = parsed
+    const { dedupe, customId, expiresMs = 0, after, priority } = parsed
     const token = storedTokenOf(parsed, timestampMs)
+    const claim = customId === undefined ? dedupe && claimOf(dedupe, offset, timestampMs, token) : idClaimOf(customId, offset, token)
+    if (customId !== undefined && claim === undefined) throw malformed(JOB_HEADERS.customId, 'only tidemark sets it')
     return {
       token,
-      expiresMs,
+      expiresMs: expiresMs && Math.max(1, expiresMs - advancedMs),
       dropsOverdue: expiresMs > 0 && partition.config.overdueJobs === 'drop',
       hasDependencies: after.length > 0,
       duplicateOf: undefined,
-      claim: dedupe && claimOf(dedupe, offset, timestampMs, token),
+      priority,
+      claim,
+      hasCustomId: customId !== undefined,
       dependencyQueues: after.length > 0 ? queuesOf(after) : undefined,
     }
   } catch (error) {

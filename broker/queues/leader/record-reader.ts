@@ -27,6 +27,8 @@ export interface FoundRecords {
    * from `records`, that record was deleted.
    */
   readonly upTo: number
+  /** Set if the offsets below this one were not read either. */
+  readonly from?: number
 }
 
 const EMPTY_RANGE: RecordRange = { from: 0, upTo: 0, records: [] }
@@ -46,10 +48,10 @@ export class RecordReader {
   }
 
   /**
-   * Returns `count` records starting at `from`, or fewer if it reaches the last stable offset or the memory budget. If `mayWait` is true and
+   * Returns `count` records starting at `from`, or fewer if it reaches `limit`, the last stable offset or the memory budget. If `mayWait` is true and
    * there is no memory even for the first record, waits for memory, and rejects with `BUSY` if none becomes available.
    */
-  async ahead(from: number, count: number, mayWait: boolean): Promise<RecordRange> {
+  async ahead(from: number, count: number, mayWait: boolean, limit = Number.POSITIVE_INFINITY): Promise<RecordRange> {
     const lease = this.#cacheLease
     const isCached = from >= this.#cached.from && from <= this.#cached.upTo
     const dropped = isCached ? this.#cached.records.slice(0, indexOf(this.#cached.records, from)) : this.#cached.records
@@ -59,11 +61,12 @@ export class RecordReader {
     lease.resize(records.length === 0 ? 0 : lease.bytes - dropped.reduce((sum, record) => sum + memoryOf(record), 0))
     const windowBytes = WINDOW_BYTES + count * RECORD_OVERHEAD_BYTES
     const endOffset = this.#partition.stableOffset
-    while (records.length < count && upTo < endOffset) {
+    while (records.length < count && upTo < Math.min(limit, endOffset)) {
       const step = {
         from: upTo,
         endOffset,
-        stepBytes: READ_STEP_BYTES,
+        upTo: limit,
+        stepBytes: limit - upTo < count ? 1 : READ_STEP_BYTES,
         maxBytes: windowBytes - lease.bytes,
         needsFirst: records.length === 0,
       }
@@ -72,10 +75,12 @@ export class RecordReader {
       records = records.concat(decoded.records)
       upTo = decoded.nextOffset
       this.#cached = { from, upTo, records }
-      if (decoded.stoppedAtMs !== undefined && !(records.length === 0 && mayWait && (await this.#waitForMemory(lease)))) break
+      if (upTo < limit && decoded.stoppedAtMs !== undefined && !(records.length === 0 && mayWait && (await this.#waitForMemory(lease))))
+        break
     }
-    const next = records[count]
-    return next === undefined ? { from, upTo, records } : { from, upTo: next.offset, records: records.slice(0, count) }
+    const end = Math.min(count, indexOf(records, limit))
+    const next = records[end]
+    return { from, upTo: Math.min(limit, next?.offset ?? upTo), records: next === undefined ? records : records.slice(0, end) }
   }
 
   /**

@@ -1,5 +1,5 @@
 /**
- * Applies the workers' use of keys (`ordering: 'latest'` or `limits.perKey`) to a queue. Pure.
+ * Applies the workers' use of keys (`ordering: 'latest'`, `fair`, or a limit per key) to a queue. Pure.
  *
  * Jobs that were tracked earlier may lack the key hash or digest that the new setting needs. The leader then scans their records again, which
  * is called a *recheck*. No job is leased until the recheck is complete.
@@ -7,28 +7,33 @@
 import type { Draft } from '../state/draft.ts'
 import type { ScannedJob, ScannedRange } from '../state/intake.ts'
 import { withOptions } from '../state/option-decisions.ts'
-import { type Job, NEW_JOB } from '../state/queue-state.ts'
+import { isUnfinished, type Job, type Keying, NEW_JOB } from '../state/queue-state.ts'
 import type { RoundPolicy } from '../state/round.ts'
 import { latestKeyOf, reviewIfOutdated, supersede, SUPERSEDING_BLOCKS_MAX } from './latest.ts'
 
-/** The limit while jobs remain whose keys were stored for `limits.perKey`. Without a limit, those keys would order the jobs. */
+/** The limit of a fair queue, and while jobs remain whose keys were stored for a limit. Without a limit, the keys would order the jobs. */
 const UNLIMITED = 2 ** 31
 
-export function applyKeying(draft: Draft, { ordering, perKey: limit }: RoundPolicy): void {
+export function applyKeying(draft: Draft, { ordering, perKey: limit, keyIntervalMs, scanTarget, ...policy }: RoundPolicy): void {
   const before = draft.progress.keying ?? { isLatest: false, perKey: 0 }
   const hasJobs = draft.trackedCount > 0 || draft.backlogs.size > 0
   const isLatest = ordering === 'latest'
-  const perKey = ordering === 'none' ? limit || (before.perKey > 0 && hasJobs ? UNLIMITED : 0) : 0
-  if (isLatest === before.isLatest && perKey === before.perKey) return
-  draft.progress.keying = isLatest || perKey > 0 ? { isLatest, perKey } : undefined
+  // A queue stays fair until it is empty, or each pause of a key would need a recheck.
+  const wasFair = before.isFair === true && hasJobs
+  const isFair = policy.isFair === true || keyIntervalMs !== undefined || wasFair || draft.hasPauses || undefined
+  const perKey = ordering === 'none' ? limit || (isFair || (before.perKey > 0 && hasJobs) ? UNLIMITED : 0) : 0
+  if (isLatest === before.isLatest && perKey === before.perKey && isFair === before.isFair && keyIntervalMs === before.keyIntervalMs) return
+  const keying = { isLatest, perKey, isFair, keyIntervalMs }
+  draft.progress.keying = isLatest || perKey > 0 || isFair ? keying : undefined
   if (!isLatest) draft.progress.review = undefined
-  const needsKeys = isLatest || (isLimit(perKey) && !isLimit(before.perKey))
-  if (needsKeys && draft.trackedCount > 0)
+  const needsKeys = isLatest || (takesTurns(keying) && !takesTurns(before))
+  // After a pause, the leader has scanned this round's records without their keys.
+  if (needsKeys && (draft.trackedCount > 0 || (isFair && scanTarget === undefined)))
     draft.progress.recheck = { offset: draft.startOffset, isAfterLoss: draft.progress.recheck?.isAfterLoss ?? false }
 }
 
-function isLimit(perKey: number): boolean {
-  return perKey > 0 && perKey < UNLIMITED
+export function takesTurns(keying: Keying | undefined): boolean {
+  return keying !== undefined && (keying.isFair === true || (keying.perKey > 0 && keying.perKey < UNLIMITED))
 }
 
 /** Continues the recheck with rescanned records. */
@@ -36,9 +41,10 @@ export function recheck(draft: Draft, range: ScannedRange, logStartOffset: numbe
   if (draft.progress.recheck === undefined || range.from > Math.max(draft.progress.recheck.offset, logStartOffset)) return
   const { offset: from, isAfterLoss } = draft.progress.recheck
   const blocksMax = draft.changedBlockCount + SUPERSEDING_BLOCKS_MAX
+  const endOffset = Math.max(draft.nextOffset, draft.progress.aheadOffset ?? 0)
   let next = Math.max(from, range.upTo)
   for (const record of range.jobs) {
-    if (record.offset < from || record.offset >= draft.nextOffset) continue
+    if (record.offset < from || record.offset >= endOffset) continue
     if (draft.changedBlockCount >= blocksMax) {
       next = record.offset
       break
@@ -47,14 +53,11 @@ export function recheck(draft: Draft, range: ScannedRange, logStartOffset: numbe
     // A restored job has lost its options.
     if (isAfterLoss && job?.state === 'ready' && job.options === undefined && record.options !== undefined)
       draft.set(record.offset, (job = withOptions(draft, job, record.options)))
-    if (job !== undefined) addKey(draft, record, job)
-    else if (isAfterLoss) moveRestored(draft, record)
+    if (isUnfinished(job) && !draft.isLost(record.offset)) addKey(draft, record, job)
+    else if (job === undefined && isAfterLoss && record.offset < draft.nextOffset) moveRestored(draft, record)
   }
-  if (!isAfterLoss) {
-    const [tracked] = draft.jobs(next, draft.nextOffset)
-    next = tracked?.[0] ?? draft.nextOffset
-  }
-  draft.progress.recheck = next < draft.nextOffset ? { offset: next, isAfterLoss } : undefined
+  if (!isAfterLoss) next = draft.jobs(next, endOffset).find(([, job]) => isUnfinished(job))?.[0] ?? endOffset
+  draft.progress.recheck = next < endOffset ? { offset: next, isAfterLoss } : undefined
 }
 
 function addKey(draft: Draft, { offset, key, digest, redriveDistance = 0 }: ScannedJob, job: Job): void {

@@ -11,6 +11,10 @@ const SLOT_MS = 100
 /** Jobs whose leases are confirmed this long after the end of their slot, as in a coordinator failover, are released. */
 const LATE_MS = 1000
 
+export function startsPerSlot(intervalMs: number): number {
+  return Math.max(1, Math.floor(SLOT_MS / intervalMs))
+}
+
 export class RateSlot {
   readonly #clock: Clock
   #intervalMs = 0
@@ -52,7 +56,7 @@ export class RateSlot {
   /** Reserves a slot for at most `wantedCount` starts. `call` resolves with `SharedResponse.waitMs`. */
   async reserve(wantedCount: number, call: (starts: JobStarts) => Promise<number>): Promise<void> {
     const intervalMs = this.#intervalMs
-    const count = Math.max(1, Math.min(wantedCount, Math.floor(SLOT_MS / intervalMs)))
+    const count = Math.max(1, Math.min(wantedCount, startsPerSlot(intervalMs)))
     const waitMs = await call({ count, intervalMs, usedCount: this.#usedCount })
     this.#usedCount = 0
     if (intervalMs !== this.#intervalMs) return

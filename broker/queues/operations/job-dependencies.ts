@@ -6,7 +6,8 @@ import type { TidemarkError } from '../../../protocol/errors.ts'
 import type { PrepareJobsRequest } from '../../../protocol/gen/tidemark/v1/jobs.ts'
 import { DELAY_MAX_MS } from '../../../protocol/records/delays.ts'
 import { DEPENDENCIES_MAX, validJobHeaders } from '../../../protocol/jobs/job-headers.ts'
-import { isDelayedToken, parseJobId, partitionOfId, queueOfId, timeOfToken } from '../../../protocol/jobs/job-ids.ts'
+import { type CustomRef, parseCustomId, queueRefOf } from '../../../protocol/jobs/custom-ids.ts'
+import { parseJobId, partitionOfId, queueOfId } from '../../../protocol/jobs/job-ids.ts'
 import type { PreparedJobs } from '../../../protocol/jobs/job-options.ts'
 import { DESCRIBED_JOBS_MAX } from '../../../protocol/jobs/job-results.ts'
 import { missingResultError } from '../../../protocol/jobs/job-states.ts'
@@ -19,6 +20,7 @@ import { recordsAt, type TokenSearchDeps } from '../status/token-search.ts'
 import type { Queues } from '../queues.ts'
 import { placeOf, type QueuePlace } from '../status/job-queries.ts'
 import { hasEnded, type JobStatus } from '../status/job-status.ts'
+import { resolveIds, UNKNOWN_ID } from './custom-ids.ts'
 
 export type JobDependencyDeps = TokenSearchDeps & { readonly queues: Queues }
 
@@ -35,38 +37,59 @@ export async function prepareJobs(
   access.check('write', 'topic', topic)
   const all = [...dependencies, ...unwritten]
   checkCount('dependencies', all.length, DEPENDENCIES_MAX)
-  for (const id of all) parseJobId(id)
+  for (const id of dependencies) queueRefOf(id)
+  for (const id of unwritten) parseJobId(id)
   await broker.catchUp.ensureTopics([topic])
   const { source, queueId } = await placeOf(broker, { topic, group, partition: 0 })
   await queues.added.ensure(context, { source, queueId })
   const errors = new Map<string, TidemarkError>()
   for (const ids of Map.groupBy(all, queueOfId).values()) {
-    const queue = parseJobId(ids[0])
+    const queue = queueRefOf(ids[0])
     const refusal = access.refusal('describe', 'group', queue.group) ?? access.refusal('read', 'topic', queue.topic)
     if (refusal !== undefined) for (const id of ids) errors.set(id, refusal)
   }
   const isValid = (id: string): boolean => !errors.has(id)
-  const delayed = new Set<string>()
-  let longestMs = Math.min(delayMs, DELAY_MAX_MS)
-  for (const [id, status] of await describeAll(context, broker, dependencies.filter(isValid))) {
-    const { token } = parseJobId(id)
-    if (status.state === 'unknown' || status.state === 'expired') errors.set(id, missingResultError(id, status) as TidemarkError)
-    else if (status.state === 'delayed' && status.attempts === 0 && isDelayedToken(token)) {
-      delayed.add(id)
-      longestMs = Math.max(longestMs, timeOfToken(token) - broker.time.atMost())
-    }
+  const generatedIds = await generatedIdsOf(context, broker, dependencies.filter(isValid), errors)
+  const generatedOf = (id: string): string => generatedIds.get(id) ?? id
+  const statuses = await describeAll(context, broker, dependencies.filter(isValid).map(generatedOf))
+  for (const id of dependencies) {
+    const status = statuses.get(generatedOf(id))
+    if (status?.state === 'unknown' || status?.state === 'expired') errors.set(id, missingResultError(id, status) as TidemarkError)
   }
-  const needed = queuesOf(all.filter(isValid))
+  const needed = queuesOf(all.filter(isValid).map(generatedOf))
   await broker.catchUp.ensureTopics(needed.map((queue) => queue.topic))
   await mapConcurrently(
     needed.filter((queue) => broker.view.image.topics.has(queue.topic)),
     CONCURRENT_LOOKUPS,
-    (dependency) => router.retry(context, router.failoverMs, () => queues.holds.place(dependency, queueId, longestMs)),
+    (dependency) =>
+      router.retry(context, router.failoverMs, () => queues.holds.place(dependency, queueId, Math.min(delayMs, DELAY_MAX_MS))),
   )
   await broker.time.whenKnown()
   if (delayMs > 0) broker.time.checkDecided()
   const nowMs = delayMs > 0 ? broker.schedules.nowMs() + broker.time.lagMaxMs : broker.time.now()
-  return { nowMs: Math.floor(nowMs), errors, delayed, partitionCount: source.partitions.length }
+  const advancedMs = queues.testClock?.offsetMs
+  return { nowMs: Math.floor(nowMs), errors, generatedIds, advancedMs, partitionCount: source.partitions.length }
+}
+
+/** Resolves the custom ids among `ids`. Adds those that no job has to `errors`. */
+async function generatedIdsOf(
+  context: RequestContext,
+  broker: JobDependencyDeps,
+  ids: readonly string[],
+  errors: Map<string, TidemarkError>,
+) {
+  const generatedIds = new Map<string, string>()
+  const custom = ids.filter((id) => parseCustomId(id) !== undefined)
+  for (const own of Map.groupBy(custom, queueOfId).values()) {
+    const refs = own.map((id) => parseCustomId(id) as CustomRef)
+    await broker.catchUp.ensureTopics([queueRefOf(own[0]).topic])
+    const resolved = broker.view.image.topics.has(queueRefOf(own[0]).topic) ? await resolveIds(context, broker, refs) : []
+    for (const [at, id] of own.entries()) {
+      if (resolved[at] === undefined) errors.set(id, missingResultError(id, { state: 'unknown', reason: UNKNOWN_ID }) as TidemarkError)
+      else generatedIds.set(id, resolved[at])
+    }
+  }
+  return generatedIds
 }
 
 /** Adds `waitingFor` to the status of a waiting job with dependencies. */

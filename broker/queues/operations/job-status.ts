@@ -1,7 +1,9 @@
 /** The status, result and cancellation of individual jobs. Any node handles a request, and forwards it to the queue's coordinator. */
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import { type CustomRef, parseCustomId, queueRefOf } from '../../../protocol/jobs/custom-ids.ts'
 import { parseJobId } from '../../../protocol/jobs/job-ids.ts'
 import { DESCRIBED_JOBS_MAX } from '../../../protocol/jobs/job-results.ts'
+import { missingResultError } from '../../../protocol/jobs/job-states.ts'
 import { type Access, authorize, type Permission } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkCount, invalidRequest } from '../../limits/request-checks.ts'
@@ -16,8 +18,9 @@ import {
   placeOf,
   type QueuePartition,
 } from '../status/job-queries.ts'
-import { hasEnded, type JobStatus } from '../status/job-status.ts'
+import { hasEnded, type JobStatus, plainStatus } from '../status/job-status.ts'
 import { cancelJobOn, describeJobsOn } from '../status/status-codec.ts'
+import { freeId, jobsWithId, resolveIds, UNKNOWN_ID } from './custom-ids.ts'
 import { type FindDuplicatesDeps, findDuplicates } from './find-duplicates.ts'
 import { freeDedupeOf } from './free-dedupe.ts'
 import { withDependencies } from './job-dependencies.ts'
@@ -50,6 +53,13 @@ export async function describeJobs(
   checkCount('offsets', count, request.listsDependencies === true ? 1 : DESCRIBED_JOBS_MAX)
   checkIds(request, ids)
   if (count === 0) return []
+  const custom = ids.map(parseCustomId).find((ref) => ref !== undefined)
+  if (custom !== undefined) {
+    if (count > 1) throw invalidRequest('a custom id must be the only job of its request')
+    const [id] = await resolveIds(context, broker, [custom])
+    if (id === undefined) return [{ ...plainStatus(0, 'unknown'), id: ids[0], reason: UNKNOWN_ID }]
+    return describeJobs(context, broker, { ...request, partition: parseJobId(id).partition, byId: { ids: [id] } })
+  }
   await broker.catchUp.ensureTopics([request.topic])
   const query = await placeOf(broker, request)
   const check = (): void => {
@@ -99,8 +109,10 @@ export async function cancelJob(
   authorize(context.access, workPermissions(request))
   checkIds(request, request.id === undefined ? [] : [request.id])
   await broker.catchUp.ensureTopics([request.topic])
-  await placeOf(broker, request)
+  const custom = parseCustomId(request.id)
+  await placeOf(broker, custom === undefined ? request : { ...request, partition: 0 })
   context.access.checkCompanion('results', request)
+  if (custom !== undefined) return cancelByCustomId(context, broker, custom, request.id as string, freeDedupe)
   const duplicates = context.isForwarded
     ? []
     : await router.retry(context, router.failoverMs, () => findDuplicates(broker, request, freeDedupe))
@@ -116,6 +128,33 @@ export async function cancelJob(
       }
   }
   return cancelOne(context, broker, request, freeDedupe)
+}
+
+/** Concurrent adds can write several jobs with one id, and the queue may not have decided yet which of them runs. */
+async function cancelByCustomId(
+  context: RequestContext,
+  broker: JobStatusDeps,
+  ref: CustomRef,
+  id: string,
+  frees: boolean,
+): Promise<JobStatus> {
+  const { router } = broker
+  const generatedIds = await jobsWithId(context, broker, ref)
+  const jobs: JobStatus[] = []
+  for (const generated of generatedIds) {
+    const job = await cancelOne(context, broker, { ...parseJobId(generated), offset: 0, id: generated }, false)
+    if (job.state !== 'cancelled' && !(frees && job.state === 'failed')) return job
+    jobs.push(job)
+  }
+  if (jobs[0] === undefined) throw withOutcome(missingResultError(id, { state: 'unknown', reason: UNKNOWN_ID }) as TidemarkError, 'failed')
+  // The holder is last, so that a repeated call finds the others.
+  for (const generated of frees ? generatedIds.toReversed() : [])
+    await router.retry(context, router.failoverMs, () => freeId(broker, ref, parseJobId(generated).token)).catch(indeterminate)
+  return jobs[0]
+}
+
+function indeterminate(error: unknown): never {
+  throw withOutcome(TidemarkError.from(error), 'indeterminate')
 }
 
 async function cancelOne(context: RequestContext, broker: JobStatusDeps, request: OneJobRequest, freeDedupe: boolean): Promise<JobStatus> {
@@ -134,11 +173,7 @@ async function cancelOne(context: RequestContext, broker: JobStatusDeps, request
     remote: (node) => cancelJobOn(node, request),
   })
   if (freeDedupe && (job.state === 'cancelled' || job.state === 'failed'))
-    await router
-      .retry(context, router.failoverMs, () => freeDedupeOf(broker, request, job))
-      .catch((error: unknown) => {
-        throw withOutcome(TidemarkError.from(error), 'indeterminate')
-      })
+    await router.retry(context, router.failoverMs, () => freeDedupeOf(broker, request, job)).catch(indeterminate)
   return job
 }
 
@@ -148,8 +183,8 @@ function visibleTo(access: Access, job: JobStatus): JobStatus {
 
 export function checkIds({ topic, group, partition }: QueuePartition, ids: readonly string[]): void {
   for (const id of ids) {
-    const job = parseJobId(id)
-    if (job.topic !== topic || job.group !== group || job.partition !== partition)
+    const job = queueRefOf(id)
+    if (job.topic !== topic || job.group !== group || (job.partition ?? partition) !== partition)
       throw invalidRequest(`the job ${id} is not in the queue of group ${group} on ${topic}-${partition}`)
   }
 }

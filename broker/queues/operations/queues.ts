@@ -27,7 +27,7 @@ import type { Caller } from '../../records/router.ts'
 import { UNLIMITED_ATTEMPTS } from '../state/attempts.ts'
 import { changesQueue, type JobRequest, type JobResponse } from '../leader/job-request.ts'
 import type { PartitionQueue } from '../leader/partition-queue.ts'
-import { requestedPauseMs } from '../limits/pause.ts'
+import { pausesKey, requestedPauseMs } from '../limits/pause.ts'
 import { pausedQueues, poolOf } from '../limits/shared-limits.ts'
 import type { Queues } from '../queues.ts'
 import { acknowledgesInTransaction } from '../state/pending-acks.ts'
@@ -107,7 +107,7 @@ export function work(
   const check = (): void => checkWorker(caller, broker, request)
   check()
   if (request.reserve !== undefined && caller.access !== NODE_ACCESS) throw invalidRequest('reserve can only be set by a node')
-  const jobRequest = toJobRequest(broker, request)
+  let jobRequest = toJobRequest(broker, request)
   const startedMs = runtime.clock.monotonic()
   let isCancelled = false
   let pending: PendingWork | undefined
@@ -150,9 +150,13 @@ export function work(
       done(TidemarkError.from(error))
     }
   }
-  const pauseChange = changePause(broker, request)
-  if (pauseChange === undefined) begin()
-  else pauseChange.then(resume, (error: unknown) => done(TidemarkError.from(error)))
+  const steps = [changePause(broker, request), enablePolicy(broker, request)].filter((step) => step !== undefined)
+  if (jobRequest.settlements.some(pausesKey)) {
+    const keyed = broker.queues.withPausedKeys(ledPartition(broker, request), jobRequest.settlements)
+    steps.push(keyed.then((settlements) => void (jobRequest = { ...jobRequest, settlements })))
+  }
+  if (steps.length === 0) begin()
+  else Promise.all(steps).then(resume, (error: unknown) => done(TidemarkError.from(error)))
   return {
     cancel: () => {
       isCancelled = true
@@ -175,6 +179,11 @@ function changePause(broker: QueueOperationDeps, request: PartitionWorkRequest):
   return pauseMs > 0
     ? broker.queues.pause(pausedQueues(broker.view.image, request), pauseMs)
     : broker.queues.endPause(request.group, partition)
+}
+
+/** An earlier version would ignore these limits. */
+function enablePolicy({ queues }: QueueOperationDeps, { policy }: PartitionWorkRequest): Promise<void> | undefined {
+  return policy?.isFair === true || policy?.keyIntervalMs !== undefined ? queues.enable('key-turns') : undefined
 }
 
 function checkWorker({ access }: Caller, { view }: QueueOperationDeps, request: PartitionWorkRequest): void {
@@ -271,9 +280,14 @@ function checkedPolicy(policy: WorkerPolicy, isOrdered: boolean): WorkerPolicy {
   checkRange('concurrency', policy.concurrency, 0, CONCURRENCY_MAX)
   checkRange('per_key', perKey, 0, PER_KEY_MAX)
   if (perKey > 0 && isOrdered) throw invalidRequest('per_key requires the order NONE: the other orders run one job of a key at a time')
-  if (startIntervalMs !== 0 && !(startIntervalMs >= START_INTERVAL_MIN_MS && startIntervalMs <= START_INTERVAL_MAX_MS))
-    throw invalidRequest(`start_interval_ms is ${startIntervalMs}, expected 0, or ${START_INTERVAL_MIN_MS} to ${START_INTERVAL_MAX_MS}`)
+  checkInterval('start_interval_ms', startIntervalMs)
+  checkInterval('key_interval_ms', policy.keyIntervalMs ?? 0)
   return policy
+}
+
+function checkInterval(name: string, ms: number): void {
+  if (ms !== 0 && !(ms >= START_INTERVAL_MIN_MS && ms <= START_INTERVAL_MAX_MS))
+    throw invalidRequest(`${name} is ${ms}, expected 0, or ${START_INTERVAL_MIN_MS} to ${START_INTERVAL_MAX_MS}`)
 }
 
 function boundedOutcome({ attempt, outcome }: Settlement, leaseMinMs: number): SettlementOutcome {
@@ -288,10 +302,10 @@ function boundedOutcome({ attempt, outcome }: Settlement, leaseMinMs: number): S
     checkProgressSize(outcome.progress)
     if (!isJson(Buffer.from(outcome.progress))) throw invalidRequest('the progress of a job must be JSON text')
   }
-  if (outcome.kind === 'return' && outcome.pauseMs === 0) return { kind: 'return' }
+  if (outcome.kind === 'return' && (outcome.pauseMs ?? outcome.keyPause?.durationMs) === 0) return { kind: 'return' }
   if (outcome.kind === 'gone') throw invalidRequest('record_gone can only be set by a node')
   if (outcome.kind === 'extend') checkRange('after_ms of a lease extension', outcome.leaseMs, leaseMinMs, LEASE_MAX_MS)
-  if (outcome.kind === 'return') checkRange('after_ms of a pause', outcome.pauseMs ?? 0, 0, PAUSE_MAX_MS)
+  if (outcome.kind === 'return') checkRange('after_ms of a pause', outcome.pauseMs ?? outcome.keyPause?.durationMs ?? 0, 0, PAUSE_MAX_MS)
   if (outcome.kind === 'retry') checkRange('after_ms of a retry', outcome.delayMs, 0, DELAY_MAX_MS)
   if (outcome.kind !== 'retry' && outcome.kind !== 'reject') return outcome
   return {

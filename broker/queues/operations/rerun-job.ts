@@ -1,6 +1,7 @@
 /** Retries a failed job, or ends the delay of one. Any node handles a request, and calls the coordinators. */
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import type { RerunJobRequest } from '../../../protocol/gen/tidemark/v1/jobs.ts'
+import { parseCustomId } from '../../../protocol/jobs/custom-ids.ts'
 import { parseJobId } from '../../../protocol/jobs/job-ids.ts'
 import { missingResultError, nameOfJob } from '../../../protocol/jobs/job-states.ts'
 import { authorize } from '../../access/access.ts'
@@ -8,6 +9,7 @@ import type { RequestContext } from '../../access/request-context.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import { placeOf, type QueuePlace, selectionOf } from '../status/job-queries.ts'
 import type { JobStatus } from '../status/job-status.ts'
+import { resolveIds, UNKNOWN_ID } from './custom-ids.ts'
 import { checkIds, type JobStatusDeps } from './job-status.ts'
 import { workPermissions } from './queues.ts'
 
@@ -16,7 +18,8 @@ export interface Rerun {
   readonly applied: boolean
 }
 
-export function retryJob(context: RequestContext, broker: JobStatusDeps, request: RerunJobRequest): Promise<Rerun> {
+export async function retryJob(context: RequestContext, broker: JobStatusDeps, given: RerunJobRequest): Promise<Rerun> {
+  const request = await checked(context, broker, given)
   // Each attempt is about the same failure, so that a job that fails again at once is not retried twice.
   let { failedMs } = request
   const isDue = ({ state, finishedMs }: JobStatus): boolean => state === 'failed' && finishedMs === (failedMs ??= finishedMs)
@@ -24,11 +27,12 @@ export function retryJob(context: RequestContext, broker: JobStatusDeps, request
     const [refusal] = await broker.queues.retries.retry(place, [job], false)
     // A concurrent request may have retried the job, and resolved its dead letter.
     if (refusal !== undefined && isDue(await describeOne(broker, request)))
-      throw invalidRequest(`the job ${nameOfJob(request.id ?? request)} cannot be retried: ${refusal.reason}`, 'JOB_FAILED')
+      throw invalidRequest(`the job ${nameOfJob(given.id ?? given)} cannot be retried: ${refusal.reason}`, 'JOB_FAILED')
   })
 }
 
-export function runJobNow(context: RequestContext, broker: JobStatusDeps, request: RerunJobRequest): Promise<Rerun> {
+export async function runJobNow(context: RequestContext, broker: JobStatusDeps, given: RerunJobRequest): Promise<Rerun> {
+  const request = await checked(context, broker, given)
   let firstAttempts: number | undefined
   const isDue = ({ state, attempts }: JobStatus): boolean => state === 'delayed' && attempts === (firstAttempts ??= attempts)
   return rerun(context, broker, request, isDue, async ({ source, queueId }, { offset, attempts }) => {
@@ -37,6 +41,18 @@ export function runJobNow(context: RequestContext, broker: JobStatusDeps, reques
     const { schedules } = broker
     await schedules.findJob({ topic: source.name, topicId: source.topicId, token: parseJobId(request.id).token, delivers: true })
   })
+}
+
+/** Checks the request, and replaces a custom id with the generated one. */
+async function checked(context: RequestContext, broker: JobStatusDeps, request: RerunJobRequest): Promise<RerunJobRequest> {
+  broker.checkServing()
+  authorize(context.access, workPermissions(request))
+  checkIds(request, request.id === undefined ? [] : [request.id])
+  const custom = parseCustomId(request.id)
+  if (custom === undefined) return request
+  const [id] = await resolveIds(context, broker, [custom])
+  if (id !== undefined) return { ...request, partition: parseJobId(id).partition, id }
+  throw withOutcome(missingResultError(request.id as string, { state: 'unknown', reason: UNKNOWN_ID }) as TidemarkError, 'failed')
 }
 
 /** Calls `change` for the job for which the request's id stands, if `isDue`. */
@@ -52,7 +68,6 @@ async function rerun(
   const attempt = async (): Promise<Rerun> => {
     broker.checkServing()
     authorize(context.access, workPermissions(request))
-    checkIds(request, request.id === undefined ? [] : [request.id])
     await broker.catchUp.ensureTopics([request.topic])
     const job = await describeOne(broker, request)
     if (!isDue(job)) return { job, applied }

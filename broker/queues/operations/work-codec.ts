@@ -13,11 +13,16 @@ import { encodeOrdering } from '../../../protocol/jobs/queue-policy-wire.ts'
 import { fromRecordMessage, toRecordMessage } from '../../../protocol/records/record-message.ts'
 import { decodeSettlement, encodeSettlement } from '../coordinator/settlement-codec.ts'
 import type { JobResponse } from '../leader/job-request.ts'
-import type { PeekedJob } from './describe-queues.ts'
+import type { PeekedJob } from './peek-jobs.ts'
 import type { PartitionWorkRequest } from './queues.ts'
 import type { Settlement } from '../state/round.ts'
 
-const POLICY_ORDERS: readonly JobOrder[] = [JobOrder.FROM_POLICY, JobOrder.FROM_CONCURRENCY_POLICY, JobOrder.FROM_SHARED_POLICY]
+const POLICY_ORDERS: readonly JobOrder[] = [
+  JobOrder.FROM_POLICY,
+  JobOrder.FROM_CONCURRENCY_POLICY,
+  JobOrder.FROM_SHARED_POLICY,
+  JobOrder.FROM_FAIR_POLICY,
+]
 
 /** Decodes a worker's request to lease and settle jobs. Throws `INVALID_REQUEST` for an unknown ordering mode or job outcome. */
 export function decodeWorkRequest(message: WorkRequestMessage): PartitionWorkRequest {
@@ -40,7 +45,14 @@ export function decodeWorkRequest(message: WorkRequestMessage): PartitionWorkReq
     attemptsMax,
     maxWaitMs,
     isOrdered: ordering !== 'none',
-    policy: policyOf(filter, ordering, { perKey, startIntervalMs, concurrency, sharedBy: sharedBy.length > 0 ? sharedBy : undefined }),
+    policy: policyOf(filter, ordering, {
+      perKey,
+      startIntervalMs,
+      concurrency,
+      sharedBy: sharedBy.length > 0 ? sharedBy : undefined,
+      isFair: policy?.isFair || undefined,
+      keyIntervalMs: policy?.keyIntervalMs === 0 ? undefined : policy?.keyIntervalMs,
+    }),
     fromEnd: message.fromEnd,
     retryNow: message.retryNow,
     retirement: message.retirement,

@@ -169,9 +169,19 @@ export class JobRetries {
           expiresMs = 0,
           dropsOverdue = false,
           problem,
-        } = optionsOf(record, { topic, config }) ?? {}
+          priority,
+        } = optionsOf(record, { topic, config }, this.#broker.queues.testClock?.offsetMs) ?? {}
         const { runsAfterFailure = false, originalToken } = validJobHeaders(record.headers, topic) ?? {}
-        const options = { token, hasDependencies, expiresMs, dropsOverdue, runsAfterFailure, problem, isCopy: originalToken !== undefined }
+        const options = {
+          token,
+          hasDependencies,
+          expiresMs,
+          dropsOverdue,
+          runsAfterFailure,
+          problem,
+          priority,
+          isCopy: originalToken !== undefined,
+        }
         if (record.timestampMs >= oldestMs) found.set(record.offset, { record: withDigest(record), ...options })
       }
     return found

@@ -5,7 +5,7 @@ import type { ScannedJob } from '../state/intake.ts'
 import { hashOfToken } from '../deduplication/claim-table.ts'
 import { copyTokenOf } from '../leader/record-options.ts'
 import { latestKeyOf, reviewIfOutdated, supersedeReturned } from '../limits/latest.ts'
-import { NEW_JOB, type QueueRecord, type QueueState } from '../state/queue-state.ts'
+import { isMarker, NEW_JOB, type QueueRecord, type QueueState } from '../state/queue-state.ts'
 
 export interface Revival {
   /** The job's record, with its key hash and digest. */
@@ -18,6 +18,7 @@ export interface Revival {
   /** 0 if the job no longer expires. */
   readonly expiresMs: number
   readonly dropsOverdue: boolean
+  readonly priority?: number | undefined
 }
 
 /**
@@ -27,10 +28,18 @@ export interface Revival {
 export function revive(state: QueueState, revivals: readonly Revival[], nowMs: number): QueueRecord[] {
   if (revivals.length === 0) return []
   const draft = new Draft(state)
-  for (const { record, token, attempts, wasOrdered, hasDependencies, runsAfterFailure, expiresMs, dropsOverdue } of revivals) {
+  for (const { record, token, attempts, wasOrdered, hasDependencies, runsAfterFailure, expiresMs, dropsOverdue, priority } of revivals) {
     const { offset, digest } = record
     const blockedSinceMs = hasDependencies && (attempts === 0 || runsAfterFailure) ? nowMs : 0
-    const options = { token, expiresMs, dropsOverdue: dropsOverdue && expiresMs > 0, blockedSinceMs, firstAttempt: attempts + 1 }
+    const urgency = priority !== undefined && { priority, isAhead: isMarker(state.job(offset)) }
+    const options = {
+      token,
+      expiresMs,
+      dropsOverdue: dropsOverdue && expiresMs > 0,
+      blockedSinceMs,
+      firstAttempt: attempts + 1,
+      ...urgency,
+    }
     const isKeyed = wasOrdered || draft.progress.keying !== undefined || state.trackedCountOf(record.key) > 0
     const latest =
       draft.progress.keying?.isLatest === true && digest !== undefined ? latestKeyOf(digest, offset, record.redriveDistance) : undefined

@@ -7,11 +7,12 @@ import { gapAt } from '../../../protocol/records/offset-gaps.ts'
 import { endAdvanceLease, grantAdvanceLease } from './advance-lease.ts'
 import { DEFAULT_LEASE_RULES } from './attempts.ts'
 import { Draft } from './draft.ts'
-import { admit, expire, type IntakeLimits, refill } from './intake.ts'
+import { admit, admitAhead, expire, hasRoom, type IntakeLimits, refill, urgentJobsOf } from './intake.ts'
 import { LateSettlements } from './late-settlements.ts'
 import { type GrantedLease, grantedLeaseOf, type LeaseContext, leaseJobs } from './lease-jobs.ts'
 import { acknowledgesInTransaction, leadershipProof } from './pending-acks.ts'
-import { applyKeying, recheck } from '../limits/keying.ts'
+import { changePauses, countStarts } from '../limits/hold-decisions.ts'
+import { applyKeying, recheck, takesTurns } from '../limits/keying.ts'
 import { restoreSuperseded, supersedeReturned } from '../limits/latest.ts'
 import { review } from '../limits/review.ts'
 import type { QueueRecord, QueueState, Round, RoundAnswer } from './queue-state.ts'
@@ -38,7 +39,7 @@ export interface WorkerResult {
   readonly leased: readonly GrantedLease[]
 }
 
-export interface RoundResult extends Pick<RoundResponse, 'hasSkippedJobs' | 'isDeferred'> {
+export interface RoundResult extends Pick<RoundResponse, 'hasSkippedJobs' | 'isDeferred' | 'hasAdmittedUrgent'> {
   readonly records: readonly QueueRecord[]
   /** One result for each worker request in the round, in order. */
   readonly results: readonly WorkerResult[]
@@ -81,13 +82,16 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
   )
   if (request.calls.some(({ retirement }) => retirement)) releaseUndelivered(draft, request.calls, nowMs, rules)
   if (request.calls.some(({ retryNow }) => retryNow)) endBackoffs(draft)
+  changePauses(state, draft, request.calls)
   if (request.policy !== undefined) applyKeying(draft, request.policy)
   supersedeReturned(draft)
-  if (isLogContinuous) takeIn(draft, request, context)
+  const hasAdmittedUrgent = isLogContinuous && takeIn(state, draft, request, context)
   const mayLease = isLogContinuous && isUpToDate(state, draft, request, context)
   const { leasesMax } = late ?? context
-  const leasing = { nowMs, rules, leasesMax, mayReserve: context.mayReserve && isUnrestricted(draft, request, context) }
+  const priorityMin = hasAdmittedUrgent ? request.urgent?.priorityMin : 0
+  const leasing = { nowMs, rules, leasesMax, priorityMin, mayReserve: context.mayReserve && isUnrestricted(draft, request, context) }
   const leased = mayLease ? leaseJobs(state, draft, request.calls, leasing, request.policy?.startsMax) : []
+  if (draft.progress.keying?.keyIntervalMs !== undefined) countStarts(state, draft, leased.flat())
   if (mayLease && request.advance?.wanted !== undefined) grantAdvanceLease(state, draft, request.advance.wanted, rules, leasesMax)
   const results = request.calls.map((_, at) => ({ errors: errors[at] ?? [], leased: leased[at] ?? [] }))
   // A request without an id may arrive between two attempts of a round, so it keeps that round's result.
@@ -97,6 +101,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
     records: records.length === 0 && request.calls.some(acknowledgesInTransaction) ? leadershipProof(state) : records,
     results,
     hasSkippedJobs: draft.hasSkippedJobs,
+    hasAdmittedUrgent: hasAdmittedUrgent || undefined,
   }
 }
 
@@ -105,16 +110,20 @@ function isUnrestricted({ progress }: Draft, { policy, concurrency }: RoundReque
   return rules.countsEveryExpiry && progress.keying === undefined && concurrency === undefined && policy?.startsMax === undefined
 }
 
-/** Updates the jobs from the records that the leader has scanned. */
-function takeIn(draft: Draft, { scanned, rescanned, logStartOffset, policy }: RoundRequest, context: RoundContext): void {
+/** Updates the jobs from the records that the leader has scanned. Returns `RoundResponse.hasAdmittedUrgent`. */
+function takeIn(state: QueueState, draft: Draft, request: RoundRequest, context: RoundContext): boolean {
+  const { scanned, rescanned, urgent, logStartOffset, policy } = request
   expire(draft, Math.max(logStartOffset, context.cutoffOffset ?? 0), context.nowMs, context.gaps)
   if (draft.progress.recheck !== undefined) {
     if (rescanned !== undefined) recheck(draft, rescanned, logStartOffset)
-    return
+    return false
   }
   if (rescanned !== undefined && policy?.ordering === 'latest') review(draft, rescanned, logStartOffset, context.neverRun)
-  if (rescanned !== undefined) refill(draft, rescanned, context.unfinishedMax)
-  admit(draft, scanned, context)
+  if (rescanned !== undefined) refill(state, draft, rescanned, context.unfinishedMax)
+  // The order of a key's jobs is that of the log, so none of them may be admitted early.
+  const mayOvertake = urgent !== undefined && policy?.ordering === 'none'
+  admit(draft, scanned, context, mayOvertake)
+  return mayOvertake && admitAhead(draft, urgentJobsOf(scanned, urgent), context.unfinishedMax)
 }
 
 /** Whether the queue knows enough about its keys to lease jobs. If not, the leader follows up with another round. */
@@ -126,13 +135,15 @@ function isUpToDate(
 ): boolean {
   const before = state.progress
   if (draft.progress.recheck !== undefined || before?.recheck !== undefined) return false
-  if ((draft.progress.keying?.perKey ?? 0) !== (before?.keying?.perKey ?? 0)) return false
-  if (draft.progress.keying?.isLatest !== true || policy?.scanTarget === undefined) return true
+  const { keying } = draft.progress
+  const hasLimit = (name: 'perKey' | 'isFair' | 'keyIntervalMs'): boolean => (keying?.[name] || 0) === (before?.keying?.[name] || 0)
+  if (!hasLimit('perKey') || !hasLimit('isFair') || !hasLimit('keyIntervalMs')) return false
+  if ((keying?.isLatest !== true && !takesTurns(keying)) || policy?.scanTarget === undefined) return true
   // A short review ends in the next round, which can then lease the redriven jobs together with the others.
   if (draft.progress.review !== undefined && before?.review === undefined) return false
-  // Newer records may supersede the waiting jobs, so first admit as many as the limit allows.
+  // Newer records may supersede the waiting jobs or have an earlier turn, so first admit as many as the limit allows.
   const isRefilling = rescanned !== undefined && draft.totals.superseded > (before?.totals.superseded ?? 0) && draft.backlogs.size > 0
-  const isAtLimit = draft.trackedCount >= unfinishedMax && draft.nextOffset < scanned.upTo
+  const isAtLimit = !hasRoom(draft, unfinishedMax) && draft.nextOffset < scanned.upTo
   return !isRefilling && (isAtLimit || draft.nextOffset >= policy.scanTarget)
 }
 
@@ -188,10 +199,10 @@ function acceptLeader(draft: Draft, { epoch, inherited }: LeaderInfo, { gaps, la
   if (leaderEpoch === undefined || leaderEpoch === epoch) return Number.POSITIVE_INFINITY
   if (inherited?.epoch !== leaderEpoch) return undefined
   // A queue that was restored from a later moment than its topic has scanned records that are lost.
-  const gap = gapAt(gaps, draft.nextOffset)
+  const gap = gapAt(gaps, draft.nextOffset) ?? gapAt(gaps, draft.progress.aheadOffset ?? draft.nextOffset)
   const upTo = Math.min(inherited.upTo, gap?.startOffset ?? inherited.upTo)
   if (upTo < draft.nextOffset) restoreSuperseded(draft, upTo)
   draft.truncate(upTo, epoch)
-  if (gap !== undefined) for (const [offset] of draft.jobs(gap.startOffset, gap.endOffset)) draft.set(offset, undefined)
+  if (gap !== undefined) for (const [offset] of draft.jobs(gap.startOffset, gap.endOffset)) draft.discard(offset)
   return upTo
 }

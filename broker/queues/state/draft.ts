@@ -1,11 +1,14 @@
 /** A copy-on-write view of a queue's state while one decision changes it. `records` returns the changes to write. Pure. */
 import { errorsAfter, QUEUE_ERROR_BYTES_MAX } from './job-errors.ts'
-import { isBlocked } from './option-state.ts'
+import type { KeyHold } from '../limits/key-holds.ts'
+import { keySelector } from '../limits/key-turns.ts'
+import { isAhead, isBlocked } from './option-state.ts'
 import { copyProgress, isSameProgress, type Mutable, progressAt } from './progress.ts'
 import {
   type Block,
   BLOCK_OFFSETS,
   blockOf,
+  FINISHED_JOB,
   isUnfinished,
   type Job,
   type KeyBacklog,
@@ -15,12 +18,12 @@ import {
   type QueueRecord,
   type QueueState,
   type QueueTotals,
-  rankOf,
 } from './queue-state.ts'
+import { priorityOf, rankOf } from './ranks.ts'
 import { type JobOutcome, NO_LOCATION } from '../results/result-state.ts'
 
 /** The maximum number of obsolete markers that one decision removes. */
-const MARKERS_MAX = 1000
+const MARKERS_MAX = 10_000
 
 /** The initial position of a queue. Used only if the queue does not exist yet, or is provisional and gets its first round. */
 export interface QueueOrigin {
@@ -44,12 +47,15 @@ export class Draft {
   #trackedCount: number
   readonly #outcomes: JobOutcome[] = []
   #takenCancellations: string[] | undefined
+  #holds: Map<number, KeyHold | null> | undefined
   /** The time of a decision that admits jobs, in milliseconds since 1970. */
   nowMs = 0
   /** See `RoundRequest`. */
   endOffset: number | undefined
   /** The highest `Job.rank` so far, or 0. */
   lastRank: number
+  /** Whether a job may have a priority. */
+  hasPriorities: boolean
   /** Whether the queue stores the outcomes of failed and superseded jobs. Once true, it stays true. */
   keepsResults: boolean
   /** False while the node's state memory is full. */
@@ -73,6 +79,7 @@ export class Draft {
     }
     this.#trackedCount = state.trackedCount
     this.lastRank = state.lastRank
+    this.hasPriorities = state.options.prioritizedCount > 0
     this.keepsResults = state.results.location !== undefined
     this.totals = { ...this.#progress.totals }
     this.backlogs = new Map(progress?.backlogs.map((backlog) => [backlog.key, backlog]))
@@ -110,6 +117,11 @@ export class Draft {
     return this.#state.stackBytes
   }
 
+  /** An upper bound on the number of blocks after this decision. */
+  get blockCountMax(): number {
+    return this.#state.blockCount + this.#blocks.size
+  }
+
   get changedBlockCount(): number {
     return this.#blocks.size
   }
@@ -129,7 +141,33 @@ export class Draft {
     return this.#block(blockOf(offset))[offset % BLOCK_OFFSETS]
   }
 
+  /** A job that was admitted ahead leaves a marker until the scan has passed its record. */
   set(offset: number, job: Job | undefined): void {
+    const needsMarker = job === undefined && isAhead(this.job(offset)) && offset >= this.#unreadOffset
+    this.#put(offset, needsMarker ? FINISHED_JOB : job)
+  }
+
+  /** Removes a job or a marker whose record no scan will find. */
+  discard(offset: number): void {
+    this.#put(offset, undefined)
+  }
+
+  holdOf(key: number): KeyHold | undefined {
+    const hold = this.#holds?.get(key)
+    return hold === undefined ? this.#state.options.keyHolds.all.get(key) : (hold ?? undefined)
+  }
+
+  setHold(key: number, hold: KeyHold | null): void {
+    ;(this.#holds ??= new Map()).set(key, hold)
+  }
+
+  /** Whether a key may be paused. */
+  get hasPauses(): boolean {
+    const isPaused = (hold: KeyHold | null): boolean => hold !== null && hold.pausedUntilMs > 0
+    return this.#holds?.values().some(isPaused) === true || this.#state.options.keyHolds.pausedCount(this.nowMs) > 0
+  }
+
+  #put(offset: number, job: Job | undefined): void {
     const number = blockOf(offset)
     let block = this.#blocks.get(number)
     if (block === undefined) {
@@ -149,6 +187,7 @@ export class Draft {
     if (isAvailable(job)) this.#fresh.add(offset)
     else this.#fresh.delete(offset)
     if (job?.rank !== undefined) this.lastRank = Math.max(this.lastRank, job.rank)
+    this.hasPriorities ||= priorityOf(job) > 0
     if (job?.latest !== undefined) this.#addDigest(job.latest.digest, offset)
   }
 
@@ -207,7 +246,7 @@ export class Draft {
 
   /** Whether the partition has lost the record of this leased job (see `truncate`). */
   isLost(offset: number): boolean {
-    return offset >= this.#progress.nextOffset
+    return offset >= this.#progress.nextOffset && !isAhead(this.job(offset))
   }
 
   /** Marks all offsets below `offset` as scanned. */
@@ -226,25 +265,36 @@ export class Draft {
    */
   truncate(offset: number, epoch: number): void {
     this.#progress.leaderEpoch = epoch
-    if (offset >= this.#progress.nextOffset) return
-    for (const [at, job] of this.jobs(offset)) if (job.state !== 'leased') this.set(at, undefined)
+    const { nextOffset, aheadOffset = nextOffset } = this.#progress
+    if (offset >= Math.max(nextOffset, aheadOffset)) return
+    for (const [at, job] of this.jobs(offset)) {
+      if (job.state !== 'leased') this.discard(at)
+      else if (job.options?.isAhead === true) this.set(at, { ...job, options: { ...job.options, isAhead: false } })
+    }
+    this.#progress.aheadOffset &&= Math.min(aheadOffset, offset)
+    if (offset >= nextOffset) return
     for (const backlog of this.backlogs.values()) if (backlog.offset >= offset) this.backlogs.delete(backlog.key)
     this.#progress.nextOffset = offset
     this.#progress.startOffset = Math.min(this.#progress.startOffset, offset, this.#progress.recheck?.offset ?? offset)
   }
 
-  /** The offsets of at most `max` jobs that can be leased, the oldest first. */
+  /** The offsets of the next `max` jobs that can be leased, in ascending order. */
   available(max: number): number[] {
-    const known = this.#state.available(max).filter((offset) => isAvailable(this.job(offset)))
+    const state = this.#state
+    const known = state.available(max, this.nowMs).filter((offset) => isAvailable(this.job(offset)))
     const keys = new Set<number>()
-    const isWithinLimit = this.#state.keyLimits?.selector()
-    const fresh = [...this.#fresh].sort((a, b) => a - b).filter((offset) => isWithinLimit !== undefined || this.#isOldest(offset, keys))
-    const offsets = [...new Set([...known, ...fresh])].sort((a, b) => a - b)
-    if (isWithinLimit !== undefined) return offsets.filter((offset) => isWithinLimit(this.job(offset)?.key ?? 0)).slice(0, max)
-    if (this.#progress.keying?.isLatest !== true && this.lastRank === 0) return offsets.slice(0, max)
-    offsets.sort((a, b) => rankOf(a, this.job(a)) - rankOf(b, this.job(b)))
-    const current = this.#progress.review === undefined ? offsets : offsets.filter((offset) => !mayBeOutdated(this.job(offset)))
-    return current.slice(0, max).sort((a, b) => a - b)
+    const fresh = [...this.#fresh].sort((a, b) => a - b).filter((offset) => !state.isOrderedByKey || this.#isOldest(offset, keys))
+    let offsets = [...new Set([...known, ...fresh])].sort((a, b) => a - b)
+    if (this.#progress.keying === undefined && this.lastRank === 0 && !this.hasPriorities) return offsets.slice(0, max)
+    if (this.#progress.review !== undefined) offsets = offsets.filter((offset) => !mayBeOutdated(this.job(offset)))
+    if (state.turns === undefined) offsets.sort((a, b) => rankOf(a, this.job(a)) - rankOf(b, this.job(b)))
+    else {
+      const keyAt = (offset: number): number => this.job(offset)?.key ?? 0
+      const mayStart = keySelector((key) => state.startsOf(key, this.nowMs, this.holdOf(key)))
+      const jobs = offsets.map((offset) => ({ offset, key: keyAt(offset), rank: rankOf(offset, this.job(offset)) }))
+      offsets = state.turns.sort(jobs).filter((offset) => mayStart(keyAt(offset)))
+    }
+    return offsets.slice(0, max).sort((a, b) => a - b)
   }
 
   records(): QueueRecord[] {
@@ -252,19 +302,26 @@ export class Draft {
     const records = this.#jobRecords()
     if (this.keepsResults && results.location === undefined) records.push({ kind: 'results', ...queueId, value: NO_LOCATION })
     if (this.#outcomes.length > 0) records.push({ kind: 'outcomes', ...queueId, slot: results.freeSlot, value: this.#outcomes })
+    for (const [key, value] of this.#holds ?? []) records.push({ kind: 'key-hold', ...queueId, key, value })
     for (const token of this.#takenCancellations ?? []) records.push({ kind: 'cancelled-token', ...queueId, token, value: null })
     return records
+  }
+
+  /** No scan returns below this offset. */
+  get #unreadOffset(): number {
+    return this.backlogs.values().reduce((lowest, { offset }) => Math.min(lowest, offset), this.#progress.nextOffset)
   }
 
   #jobRecords(): QueueRecord[] {
     const { queueId, progress } = this.#state
     const backlogs = [...this.backlogs.values()]
-    const scannedUpTo = Math.min(this.#progress.nextOffset, ...backlogs.map(({ offset }) => offset))
-    // No scan returns below this offset, so markers are no longer needed there. Their records may have been skipped or deleted.
+    const scannedUpTo = this.#unreadOffset
+    // Markers are no longer needed there. Their records may have been skipped or deleted.
     for (const offset of this.#state.markersBelow(scannedUpTo, MARKERS_MAX))
       if (this.job(offset)?.state === 'finished') this.set(offset, undefined)
     const value = copyProgress(this.#progress)
     value.startOffset = this.#firstJob(scannedUpTo)
+    if (value.aheadOffset !== undefined && value.aheadOffset <= value.nextOffset) value.aheadOffset = undefined
     value.totals = this.totals
     value.backlogs = backlogs
     const isSame = progress !== undefined && isSameProgress(progress, value)

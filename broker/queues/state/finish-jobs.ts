@@ -4,10 +4,10 @@ import type { JobCutoff } from '../../../protocol/gen/tidemark/v1/queue_coordina
 import type { QueuePendingLetters } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { countOffsets, type Gaps, skipGap } from '../../../protocol/records/offset-gaps.ts'
 import { Draft } from './draft.ts'
-import { expire } from './intake.ts'
+import { expire, isTakenAhead } from './intake.ts'
 import { stackOf } from './job-stacks.ts'
 import { resetProgress } from './progress.ts'
-import { FINISHED_JOB, type Job, NO_LEASE, type QueueRecord, type QueueState } from './queue-state.ts'
+import { BLOCK_OFFSETS, FINISHED_JOB, type Job, NO_LEASE, type QueueRecord, type QueueState } from './queue-state.ts'
 import { formatRetryInfo, type LetterPosition } from '../retries/retry-info.ts'
 
 export interface FinishRequest {
@@ -36,10 +36,15 @@ export function finishJobs(state: QueueState, { logStartOffset, gaps, offsets, i
   return draft.records()
 }
 
-/** The number of records that were finished before the queue has scanned them. */
+/** The number of records from `nextOffset` on that are already finished or tracked. */
 export function countFinishedAhead(state: QueueState): number {
-  const draft = new Draft(state)
-  return draft.jobs(draft.nextOffset).reduce((count, [, job]) => count + Number(job.state === 'finished'), 0)
+  let count = 0
+  for (const number of state.blockNumbers()) {
+    const block = state.block(number)
+    const first = (state.progress?.nextOffset ?? 0) - number * BLOCK_OFFSETS
+    for (let index = Math.max(0, first); index < BLOCK_OFFSETS; index++) count += Number(isTakenAhead(block[index]))
+  }
+  return count
 }
 
 /** Identifies the final failure of a job. */
@@ -147,18 +152,14 @@ export function purge(
   let purged = countOffsets(gaps, draft.nextOffset, upTo)
   for (const [offset, job] of draft.jobs()) {
     if (offset >= upTo) continue
-    if (includesLeased && job.state === 'leased' && job.transaction === undefined) {
-      draft.set(offset, undefined)
-      if (draft.isLost(offset)) continue
-      if (job.isCancelled === true) draft.totals.cancelled++
-      else purged++
-    }
-    const isPassed = job.state === 'finished'
-    if (job.state !== 'ready' && !isPassed) continue
-    draft.set(offset, undefined)
-    // A marker in a key backlog is not part of the backlog's count. One beyond `nextOffset` is among the unscanned offsets.
-    if (!isPassed) purged++
-    else if (offset >= draft.nextOffset) purged--
+    // An entry in a key backlog is not part of the backlog's count. One beyond `nextOffset` is among the unscanned offsets.
+    if (offset >= draft.nextOffset && isTakenAhead(job)) purged--
+    if (job.state === 'dead' || (job.state === 'leased' && (!includesLeased || job.transaction !== undefined))) continue
+    const isCounted = job.state === 'finished' || draft.isLost(offset)
+    draft.discard(offset)
+    if (isCounted) continue
+    if (job.isCancelled === true) draft.totals.cancelled++
+    else purged++
   }
   for (const { count } of draft.backlogs.values()) purged += count
   draft.backlogs.clear()

@@ -5,19 +5,31 @@
  * A queue tracks a limited number of jobs individually. To keep one key from using up that limit, further jobs of a key that already has
  * many go into the key's *backlog*. A backlog stores only an offset and a count. When the key needs more jobs, the leader scans the log
  * again from that offset.
+ *
+ * A job with a priority can be admitted *ahead*: before the scan reaches it, or in spite of its key's backlog. The scan and the refill then
+ * skip the job, or the marker that it leaves when it finishes.
  */
 import { countOffsets, type Gaps } from '../../../protocol/records/offset-gaps.ts'
 import type { Draft } from './draft.ts'
 import { finishUnadmitted, withOptions } from './option-decisions.ts'
 import type { RecordOptions } from '../leader/record-options.ts'
+import { takesTurns } from '../limits/keying.ts'
 import { latestKeyOf, replacesJob, reviewIfOutdated, supersede, SUPERSEDING_BLOCKS_MAX } from '../limits/latest.ts'
-import { FINISHED_JOB, type KeyBacklog, NEW_JOB, type QueueState } from './queue-state.ts'
+import { isAhead } from './option-state.ts'
+import { FINISHED_JOB, isMarker, type Job, type KeyBacklog, NEW_JOB, type QueueState } from './queue-state.ts'
+import { priorityOf } from './ranks.ts'
 
 /**
  * Maximum number of keys with a backlog in one queue. It is limited because the queue's progress record lists all backlogs, and is
  * rewritten with every change.
  */
 export const KEY_BACKLOGS_MAX = 250
+
+/** Urgent jobs may exceed the limit of tracked jobs by this factor, so that the jobs which they overtake cannot keep them out. */
+const AHEAD_FACTOR = 1.1
+
+/** The part of that limit up to which a key with a backlog may exceed its share. */
+const GENEROUS_FRACTION = 0.75
 
 export interface ScannedJob {
   readonly offset: number
@@ -48,8 +60,17 @@ export interface IntakeLimits {
   readonly gaps?: Gaps
 }
 
+/** Whether the record's job was admitted or finished before the scan reached it, and is therefore counted already. */
+export function isTakenAhead(job: Job | undefined): boolean {
+  return isMarker(job) || isAhead(job)
+}
+
+export function hasRoom(draft: Draft, unfinishedMax: number): boolean {
+  return draft.trackedCount < unfinishedMax
+}
+
 /** Turns the records that follow `nextOffset` into jobs, as far as the limit allows. */
-export function admit(draft: Draft, { from, upTo, jobs, filtered = [] }: ScannedRange, limits: IntakeLimits): void {
+export function admit(draft: Draft, { from, upTo, jobs, filtered = [] }: ScannedRange, limits: IntakeLimits, mayOvertake = false): void {
   const start = draft.nextOffset
   const blocksMax = draft.changedBlockCount + SUPERSEDING_BLOCKS_MAX
   let next = start
@@ -59,7 +80,7 @@ export function admit(draft: Draft, { from, upTo, jobs, filtered = [] }: Scanned
   for (const job of jobs) {
     const { offset } = job
     if (offset < next) continue
-    if ((job.digest !== undefined && draft.changedBlockCount >= blocksMax) || !admitOne(draft, job, limits)) {
+    if ((job.digest !== undefined && draft.changedBlockCount >= blocksMax) || !admitOne(draft, job, limits, mayOvertake)) {
       end = offset
       break
     }
@@ -71,9 +92,31 @@ export function admit(draft: Draft, { from, upTo, jobs, filtered = [] }: Scanned
   draft.advanceTo(end)
 }
 
-/** The number of jobs between `start` and `end` that were finished and counted in advance, and whose records the scan has not found. */
+/** The jobs of a round that have a priority. */
+export function urgentJobsOf(scanned: ScannedRange, urgent: { readonly jobs: readonly ScannedJob[] }): ScannedJob[] {
+  return [...scanned.jobs.filter((job) => priorityOf(job) > 0), ...urgent.jobs]
+}
+
+/** Admits those of the jobs that are beyond `nextOffset`. Returns false if there is no room for all of them. */
+export function admitAhead(draft: Draft, jobs: readonly ScannedJob[], unfinishedMax: number): boolean {
+  for (const job of jobs) {
+    const { offset } = job
+    if (offset < draft.nextOffset || isTakenAhead(draft.job(offset))) continue
+    // A block stays until the scan has passed it, even if all its jobs have finished.
+    if (!hasRoom(draft, unfinishedMax * AHEAD_FACTOR) || draft.blockCountMax >= unfinishedMax * AHEAD_FACTOR) return false
+    if (finishUnadmitted(draft, offset, job.options)) draft.set(offset, FINISHED_JOB)
+    else track(draft, job, true)
+    draft.progress.aheadOffset = Math.max(draft.progress.aheadOffset ?? 0, offset + 1)
+    // This stores the leader epoch, which reveals a later loss of the record.
+    draft.advanceTo(draft.nextOffset)
+  }
+  return true
+}
+
+/** The number of jobs between `start` and `end` that were counted in advance, and whose records the scan has not found. */
 function countAbsentMarkers(draft: Draft, jobs: readonly ScannedJob[], start: number, end: number): number {
-  return [...draft.jobs(start, end)].filter(([at, { state }]) => state === 'finished' && !jobs.some(({ offset }) => offset === at)).length
+  const found = new Set(jobs.map(({ offset }) => offset))
+  return [...draft.jobs(start, end)].filter(([at, job]) => isTakenAhead(job) && !found.has(at)).length
 }
 
 /** Counts the records between `start` and `end` that do not match the filter, and returns their number. */
@@ -83,10 +126,10 @@ function skipFiltered(draft: Draft, runs: readonly number[], start: number, end:
     const [from, upTo] = [Math.max(start, runs[at] as number), Math.min(end, runs[at + 1] as number)]
     if (from >= upTo) continue
     count += upTo - from
-    // An entry here is either a record that was finished and counted before it was scanned, or a lease on a lost record.
-    for (const [offset, { state }] of draft.jobs(from, upTo)) {
-      draft.set(offset, undefined)
-      if (state === 'finished') draft.totals.filtered--
+    // An entry here is either a record that was counted before it was scanned, or a lease on a lost record.
+    for (const [offset, job] of draft.jobs(from, upTo)) {
+      if (!isAhead(job)) draft.discard(offset)
+      if (isTakenAhead(job)) draft.totals.filtered--
     }
   }
   draft.totals.filtered += count
@@ -96,18 +139,23 @@ function skipFiltered(draft: Draft, runs: readonly number[], start: number, end:
 /**
  * Adds one scanned record to the queue, as a tracked job or to its key's backlog. Returns false if the limit of tracked jobs is reached.
  */
-function admitOne(draft: Draft, job: ScannedJob, { unfinishedMax }: IntakeLimits): boolean {
+function admitOne(draft: Draft, job: ScannedJob, { unfinishedMax }: IntakeLimits, mayOvertake: boolean): boolean {
   const { offset, key } = job
   const present = draft.job(offset)
+  if (isAhead(present)) return true
   const isReplacement = replaces(draft, job)
   const backlog = draft.backlogs.get(key)
   if (present?.state === 'finished' || finishUnadmitted(draft, offset, job.options)) {
     // The marker must stay while a refill of the key's backlog can still reach the record.
     const marker = backlog && FINISHED_JOB
     if (present !== marker) draft.set(offset, marker)
-  } else if (backlog !== undefined) draft.backlogs.set(key, { ...backlog, count: backlog.count + 1 })
-  else if (!isReplacement && needsBacklog(draft, key, unfinishedMax)) draft.backlogs.set(key, { key, offset, count: 1, isTrimmed: false })
-  else if (draft.trackedCount < unfinishedMax || isReplacement) {
+  } else if (backlog !== undefined) {
+    const overtakes = mayOvertake && priorityOf(job) > (backlog.priority ?? 0) && hasRoom(draft, unfinishedMax * GENEROUS_FRACTION)
+    if (overtakes) track(draft, job, true)
+    else draft.backlogs.set(key, { ...backlog, count: backlog.count + 1 })
+  } else if (!isReplacement && needsBacklog(draft, job, unfinishedMax, mayOvertake))
+    draft.backlogs.set(key, { key, offset, count: 1, isTrimmed: false, priority: job.options?.priority })
+  else if (hasRoom(draft, unfinishedMax) || isReplacement) {
     // A job at `nextOffset` or beyond counts as lost, and would not supersede others.
     if (job.digest !== undefined) draft.advanceTo(offset + 1)
     track(draft, job)
@@ -117,10 +165,12 @@ function admitOne(draft: Draft, job: ScannedJob, { unfinishedMax }: IntakeLimits
 
 /**
  * Whether further jobs of this key should go into a backlog instead of being tracked individually. A backlog requires scanning the log
- * twice, so none is created until the queue has reached half of `unfinishedMax`.
+ * twice, so none is created until the queue has reached half of `unfinishedMax`, and somewhat later for a job with a priority.
  */
-function needsBacklog(draft: Draft, key: number, unfinishedMax: number): boolean {
-  if (key === 0 || draft.trackedCount < unfinishedMax / 2 || draft.backlogs.size >= KEY_BACKLOGS_MAX) return false
+function needsBacklog(draft: Draft, job: ScannedJob, unfinishedMax: number, mayOvertake: boolean): boolean {
+  const { key } = job
+  const fraction = mayOvertake && priorityOf(job) > 0 ? (0.5 + GENEROUS_FRACTION) / 2 : 0.5
+  if (key === 0 || hasRoom(draft, unfinishedMax * fraction) || draft.backlogs.size >= KEY_BACKLOGS_MAX) return false
   return draft.trackedCountOf(key) >= keyShare(unfinishedMax)
 }
 
@@ -136,12 +186,13 @@ function keyShare(unfinishedMax: number): number {
  * Creates a job for the record. If the offset already has a job, that job's record was lost in an unclean leader election. The new job then
  * continues its attempt count: see `Draft.truncate`.
  */
-function track(draft: Draft, job: ScannedJob): void {
+function track(draft: Draft, job: ScannedJob, isEarly = false): void {
   const { offset, key } = job
   const attempts = draft.job(offset)?.attempts ?? 0
   const digest = digestOf(draft, job)
   const latest = digest === undefined ? undefined : latestKeyOf(digest, offset, job.redriveDistance)
-  draft.set(offset, withOptions(draft, attempts === 0 && key === 0 ? NEW_JOB : { ...NEW_JOB, attempts, key, latest }, job.options))
+  const plain = attempts === 0 && key === 0 ? NEW_JOB : { ...NEW_JOB, attempts, key, latest }
+  draft.set(offset, withOptions(draft, plain, job.options, isEarly))
   if (digest === undefined) return
   supersede(draft, digest)
   reviewIfOutdated(draft, offset)
@@ -166,27 +217,38 @@ export function rescanOffset(state: QueueState, unfinishedMax: number): number |
   if (state.progress?.review !== undefined) return state.progress.review.offset
   const backlogs = state.progress?.backlogs ?? []
   if (backlogs.length === 0 || state.trackedCount >= unfinishedMax) return undefined
-  const low = backlogs.filter(({ key }) => state.trackedCountOf(key) <= keyShare(unfinishedMax) / 2)
-  return low.length === 0 ? undefined : Math.min(...low.map(({ offset }) => offset))
+  const low = backlogs.filter(({ key }) => heldCountOf(state, key, unfinishedMax) <= keyShare(unfinishedMax) / 2)
+  const turnOf = ({ key }: KeyBacklog): number => state.turns?.turnOf(key) ?? 0
+  return low.sort((a, b) => turnOf(a) - turnOf(b) || a.offset - b.offset)[0]?.offset
+}
+
+/**
+ * How many jobs count against the share of a key with a backlog. While keys take turns and the queue has room, only the ready ones do, so
+ * that one key can keep all workers busy.
+ */
+function heldCountOf(state: QueueState, key: number, unfinishedMax: number): number {
+  const isGenerous = takesTurns(state.progress?.keying) && state.trackedCount < unfinishedMax * GENEROUS_FRACTION
+  return isGenerous ? (state.turns?.readyCountOf(key) ?? 0) : state.trackedCountOf(key)
 }
 
 /**
  * Turns rescanned records into tracked jobs, for each key whose backlog begins within the rescanned range. The key with the fewest tracked
  * jobs is refilled first.
  */
-export function refill(draft: Draft, range: ScannedRange, unfinishedMax: number): void {
+export function refill(state: QueueState, draft: Draft, range: ScannedRange, unfinishedMax: number): void {
   const upTo = Math.min(range.upTo, draft.nextOffset)
   const byKey = Map.groupBy(range.jobs, ({ key }) => key)
   const within = [...draft.backlogs.values()].filter(({ offset }) => offset >= range.from && offset < upTo)
   for (const backlog of within.sort((a, b) => draft.trackedCountOf(a.key) - draft.trackedCountOf(b.key))) {
     const { key } = backlog
     const jobs = (byKey.get(key) ?? []).filter(
-      ({ offset }) => offset >= backlog.offset && offset < upTo && draft.job(offset)?.state !== 'finished',
+      ({ offset }) => offset >= backlog.offset && offset < upTo && !isTakenAhead(draft.job(offset)),
     )
+    const uncounted = state.trackedCountOf(key) - heldCountOf(state, key, unfinishedMax)
     let takenCount = 0
     for (const job of jobs) {
-      const hasRoom = draft.trackedCountOf(key) < keyShare(unfinishedMax) && draft.trackedCount < unfinishedMax
-      if (!hasRoom && !replaces(draft, job)) break
+      const fits = draft.trackedCountOf(key) - uncounted < keyShare(unfinishedMax) && hasRoom(draft, unfinishedMax)
+      if (!fits && !replaces(draft, job)) break
       if (!finishUnadmitted(draft, job.offset, job.options)) track(draft, job)
       takenCount++
     }
@@ -216,10 +278,9 @@ export function expire(draft: Draft, logStartOffset: number, nowMs: number, gaps
   const before = draft.totals.expired
   for (const [offset, job] of draft.jobs(draft.startOffset, logStartOffset)) {
     if (job.state === 'ready') draft.totals.expired++
-    // A job that was finished before it was scanned has not expired. Subtract it, because the code below counts all unscanned offsets as
-    // expired.
-    if (job.state === 'finished' && offset >= draft.nextOffset) draft.totals.expired--
-    if (job.state === 'ready' || job.state === 'finished') draft.set(offset, undefined)
+    // The code below counts all unscanned offsets as expired.
+    if (isTakenAhead(job) && offset >= draft.nextOffset) draft.totals.expired--
+    if (job.state === 'ready' || job.state === 'finished') draft.discard(offset)
   }
   if (logStartOffset > draft.nextOffset) {
     draft.totals.expired += countOffsets(gaps, draft.nextOffset, logStartOffset)

@@ -3,6 +3,7 @@
  * restores the lease, and is then applied like any other. Pure.
  */
 import { withRestoredLease } from './attempts.ts'
+import { keySelector } from '../limits/key-turns.ts'
 import type { Draft } from './draft.ts'
 import type { LeaseContext } from './lease-jobs.ts'
 import type { Job, QueueState } from './queue-state.ts'
@@ -21,7 +22,7 @@ export class LateSettlements {
     this.#state = state
     this.#draft = draft
     this.#context = context
-    this.#isWithinKeyLimit = state.keyLimits?.selector()
+    this.#isWithinKeyLimit = state.isOrderedByKey ? undefined : keySelector((key) => state.freeLeasesOf(key))
   }
 
   /** The lease limit for the rest of the round. The counts per key include a restored lease only from the next round on. */

@@ -5,7 +5,8 @@ import { firstFreeAttempt } from './advance-lease.ts'
 import { afterReject, isLastAttempt, uncountedAttemptsOf, UNLIMITED_ATTEMPTS } from './attempts.ts'
 import type { Draft } from './draft.ts'
 import { expiryOf } from './option-state.ts'
-import { isReserved, type Job, type QueueState, rankOf } from './queue-state.ts'
+import { isReserved, type Job, type QueueState } from './queue-state.ts'
+import { priorityOf, rankOf } from './ranks.ts'
 import type { LeaseRequest, WorkerCall } from './round.ts'
 import { isSqsWorker, REQUEUE_AFTER_RECEIVES, rankAtBack } from './sqs-rules.ts'
 
@@ -19,6 +20,8 @@ export interface LeaseContext {
   readonly rules: LeaseRules
   /** Whether requests may get the reservations that they ask for. */
   readonly mayReserve?: boolean | undefined
+  /** Jobs of a lower priority wait, because more urgent ones have not been read yet. */
+  readonly priorityMin?: number | undefined
 }
 
 export interface GrantedLease {
@@ -35,23 +38,25 @@ export interface GrantedLease {
 }
 
 /**
- * Returns the leases granted to each call. The oldest jobs go to the earliest call. A job that is suspected of crashing workers is the only
+ * Returns the leases granted to each call. The most urgent and then the oldest jobs go to the earliest call. A job that is suspected of crashing workers is the only
  * job in its response. Reservations get only the jobs that no call wants at once.
  */
 export function leaseJobs(
   state: QueueState,
   draft: Draft,
   calls: readonly WorkerCall[],
-  { nowMs, leasesMax, rules, mayReserve }: LeaseContext,
+  { nowMs, leasesMax, rules, mayReserve, priorityMin = 0 }: LeaseContext,
   startsMax = Number.POSITIVE_INFINITY,
 ): GrantedLease[][] {
   const wantedCount = calls.reduce((sum, { wanted }) => sum + wanted.max, 0)
   const reservedMax = mayReserve === true ? calls.reduce((sum, { wanted }) => sum + (wanted.reserve ?? 0), 0) : 0
   const max = Math.min(wantedCount + reservedMax, startsMax, leasesMax - state.counts.leased)
-  const offsets = max > 0 ? draft.available(max) : []
+  let offsets = max > 0 ? draft.available(max) : []
+  if (priorityMin > 0) offsets = offsets.filter((offset) => priorityOf(draft.job(offset)) >= priorityMin)
   // Other workers expect the jobs of a response in the order of their offsets.
   if (draft.lastRank > 0 && calls.every(({ worker, wanted }) => wanted.max === 0 || isExchangeWorker(worker)))
     offsets.sort((a, b) => rankOf(a, draft.job(a)) - rankOf(b, draft.job(b)))
+  else if (draft.hasPriorities) offsets.sort((a, b) => priorityOf(draft.job(b)) - priorityOf(draft.job(a)))
   let at = 0
   let spareCount = Math.max(0, offsets.length - wantedCount)
   return calls.map(({ worker, wanted }) => {

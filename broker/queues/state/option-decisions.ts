@@ -13,7 +13,7 @@ import { expiryOf, isBlocked, type StoredOptions } from './option-state.ts'
 export const DECIDED_JOBS_MAX = 500
 
 /** The options that the partition leader has read from a record. */
-export interface ScannedOptions extends Omit<StoredOptions, 'blockedSinceMs' | 'firstAttempt'> {
+export interface ScannedOptions extends Omit<StoredOptions, 'blockedSinceMs' | 'firstAttempt' | 'isAhead'> {
   readonly hasDependencies: boolean
   /** If set, the job is dead-lettered with this reason. */
   readonly problem?: string | undefined
@@ -37,12 +37,13 @@ export function finishUnadmitted(draft: Draft, offset: number, options: ScannedO
 }
 
 /** Applies a record's options to its new job. */
-export function withOptions(draft: Draft, job: Job, scanned: ScannedOptions | undefined): Job {
+export function withOptions(draft: Draft, job: Job, scanned: ScannedOptions | undefined, isAhead = false): Job {
   if (scanned === undefined) return job
-  const { token, expiresMs, dropsOverdue, hasDependencies, problem } = scanned
+  const { token, expiresMs, dropsOverdue, hasDependencies, problem, priority } = scanned
   // Any job with a token can become a dependency, itself or through a duplicate, so its outcome must be stored.
   draft.keepsResults ||= token !== ''
-  const admitted = { ...job, options: { token, expiresMs, dropsOverdue, blockedSinceMs: hasDependencies ? Math.max(1, draft.nowMs) : 0 } }
+  const options = { token, expiresMs, dropsOverdue, blockedSinceMs: hasDependencies ? Math.max(1, draft.nowMs) : 0 }
+  const admitted = { ...job, options: priority === undefined ? options : { ...options, priority, ...(isAhead && { isAhead }) } }
   return problem === undefined ? admitted : afterReject(admitted, draft.nowMs, problem)
 }
 

@@ -1,10 +1,12 @@
 /** The part of a queue's state that serves job options: indexes of its jobs, and the records that only these options need. Pure. */
 import type { QueueHold } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { isTimedToken } from '../../../protocol/jobs/job-ids.ts'
-import { BLOCKED_JOB_BYTES, DEDUPE_ID, ENTRY_BYTES, FAILED_DEPENDENT } from './queue-memory.ts'
+import { BLOCKED_JOB_BYTES, DEDUPE_ID, ENTRY_BYTES, FAILED_DEPENDENT, KEY_HOLD_BYTES } from './queue-memory.ts'
 import { type CauseRecord, FailureCauses } from '../retries/failure-causes.ts'
+import { type KeyHoldRecord, KeyHolds } from '../limits/key-holds.ts'
+import { priorityOf } from './ranks.ts'
 import { TimeQueue } from './time-queue.ts'
-import { type ClaimRecord, ClaimTable } from '../deduplication/claim-table.ts'
+import { type ClaimRecord, ClaimTable, type TableName } from '../deduplication/claim-table.ts'
 
 /** The deduplication ids and the holds of a queue apply to all its partitions. They are stored as the state of this partition. */
 export const OPTIONS_PARTITION = -2
@@ -20,6 +22,10 @@ export interface StoredOptions {
   readonly blockedSinceMs: number
   /** Set if the job was retried after it had failed: the number of its first new attempt. */
   readonly firstAttempt?: number | undefined
+  /** Jobs with higher numbers are delivered first. Undefined: 0. */
+  readonly priority?: number | undefined
+  /** True if the job was admitted before the queue's scan, or the refill of its key's backlog, has reached its record: see `intake.ts`. */
+  readonly isAhead?: boolean | undefined
 }
 
 /** See `../dependencies/result-holds.ts`, and `QueueHold` for the fields. */
@@ -28,6 +34,7 @@ export type ResultHold = Readonly<QueueHold>
 export type OptionRecord =
   | ClaimRecord
   | CauseRecord
+  | KeyHoldRecord
   | { readonly kind: 'holds'; readonly value: readonly ResultHold[] | null }
   | { readonly kind: 'cancelled-token'; readonly token: string; readonly value: { readonly cancelledMs: number } | null }
 
@@ -35,6 +42,10 @@ type JobWithOptions = { readonly state: string; readonly attempts: number; reado
 
 export function isBlocked(job: JobWithOptions): boolean {
   return job?.options !== undefined && job.options.blockedSinceMs > 0 && job.state === 'ready'
+}
+
+export function isAhead(job: JobWithOptions): boolean {
+  return job?.options?.isAhead === true
 }
 
 /** When a waiting job is overdue. Infinite if it has no expiry time or has started. */
@@ -54,15 +65,27 @@ export class OptionState {
   /** The waiting jobs by `expiryOf`. */
   readonly expiring = new TimeQueue()
   readonly causes = new FailureCauses()
-  #claims: ClaimTable | undefined
+  readonly keyHolds = new KeyHolds()
+  /** The number of tracked jobs that have a priority. */
+  prioritizedCount = 0
+  #tables: Map<TableName, ClaimTable> | undefined
   #holds: readonly ResultHold[] = []
 
   get claims(): ClaimTable {
-    return (this.#claims ??= new ClaimTable())
+    return this.table('dedupe')
   }
 
+  get ids(): ClaimTable {
+    return this.table('ids')
+  }
+
+  get announced(): ClaimTable {
+    return this.table('announced')
+  }
+
+  /** The number of claims in all tables. */
   get claimCount(): number {
-    return this.#claims?.size ?? 0
+    return this.#tables?.values().reduce((count, { size }) => count + size, 0) ?? 0
   }
 
   get holds(): readonly ResultHold[] {
@@ -79,23 +102,30 @@ export class OptionState {
       this.causes.size * FAILED_DEPENDENT.bytes +
       this.claimCount * DEDUPE_ID.bytes +
       this.blocked.size * BLOCKED_JOB_BYTES +
+      this.keyHolds.all.size * KEY_HOLD_BYTES +
       this.cancelled.size * ENTRY_BYTES
     )
   }
 
   get needsBackgroundWork(): boolean {
-    return this.claimCount + this.blocked.size + this.cancelled.size + this.causes.size > 0
+    return this.claimCount + this.blocked.size + this.cancelled.size + this.causes.size + this.keyHolds.all.size > 0
+  }
+
+  table(name: TableName): ClaimTable {
+    return (this.#tables ??= new Map()).getOrInsertComputed(name, () => new ClaimTable(name))
   }
 
   apply(record: OptionRecord): void {
-    if (record.kind === 'claims') this.claims.apply(record)
+    if (record.kind === 'claims') this.table(record.table).apply(record)
     else if (record.kind === 'cause') this.causes.apply(record)
+    else if (record.kind === 'key-hold') this.keyHolds.apply(record)
     else if (record.kind === 'holds') this.#holds = record.value ?? []
     else if (record.value === null) this.cancelled.delete(record.token)
     else this.cancelled.set(record.token, record.value.cancelledMs)
   }
 
   changed(offset: number, previous: JobWithOptions, after: JobWithOptions): void {
+    this.prioritizedCount += Number(priorityOf(after) > 0) - Number(priorityOf(previous) > 0)
     const [oldToken, token] = [previous?.options?.token, after?.options?.token]
     if (oldToken !== token && isTimedToken(oldToken) && this.offsets.get(oldToken) === offset) this.offsets.delete(oldToken)
     if (oldToken !== token && isTimedToken(token) && !this.offsets.has(token)) this.offsets.set(token, offset)
@@ -111,8 +141,9 @@ export class OptionState {
   tombstones(): OptionRecord[] {
     const all = Number.POSITIVE_INFINITY
     return [
-      ...(this.#claims?.evict(all, all, all) ?? []),
+      ...(this.#tables?.values().flatMap((table) => table.evict(all, all, all)) ?? []),
       ...Array.from(this.cancelled.keys(), (token): OptionRecord => ({ kind: 'cancelled-token', token, value: null })),
+      ...Array.from(this.keyHolds.all.keys(), (key): OptionRecord => ({ kind: 'key-hold', key, value: null })),
       ...this.causes.tombstones({}, this.causes.offsets()),
       ...(this.#holds.length > 0 ? [{ kind: 'holds', value: null } as const] : []),
     ]
@@ -120,5 +151,6 @@ export class OptionState {
 }
 
 export function isOptionRecord(record: { readonly kind: string }): record is OptionRecord {
-  return record.kind === 'claims' || record.kind === 'holds' || record.kind === 'cancelled-token' || record.kind === 'cause'
+  const { kind } = record
+  return kind === 'claims' || kind === 'holds' || kind === 'cancelled-token' || kind === 'cause' || kind === 'key-hold'
 }

@@ -38,8 +38,9 @@ export function endAcks(state: QueueState, effectOf: AckEffect, nowMs: number): 
 }
 
 function complete(draft: Draft, offset: number, nowMs: number): void {
+  const isLost = draft.isLost(offset)
   draft.set(offset, undefined)
-  if (draft.isLost(offset)) return
+  if (isLost) return
   draft.totals.completed++
   draft.totals.lastCompletedMs = nowMs
 }

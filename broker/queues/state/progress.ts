@@ -29,6 +29,8 @@ export function copyProgress(from: QueueProgress): Mutable<QueueProgress> {
     retryCount: from.retryCount,
     pendingLetters: from.pendingLetters,
     advanceLease: from.advanceLease,
+    resumeCount: from.resumeCount,
+    aheadOffset: from.aheadOffset,
   } satisfies Record<Exclude<Field, 'shared'>, unknown>
 }
 

@@ -25,5 +25,8 @@ export const DEDUPE_ID: ItemKind = { bytes: 64, isNeeded: true }
 /** A cancellation of a job that is not due yet, or the backlog of a key. */
 export const ENTRY_BYTES = 128
 
+/** A key that waits for its rate limit or its pause. */
+export const KEY_HOLD_BYTES = 192
+
 /** A job that has failed because of a dependency, and resumes if that is retried. */
 export const FAILED_DEPENDENT: ItemKind = { bytes: 384, isNeeded: true }

@@ -25,8 +25,9 @@ import { isExchangeWorker } from '../exchange-workers.ts'
 import { errorBytesOf } from './job-errors.ts'
 import { stackBytesOf } from './job-stacks.ts'
 import { expiryOf, isBlocked, isOptionRecord, type OptionRecord, OptionState, type StoredOptions } from './option-state.ts'
-import { KeyLimits } from '../limits/key-limits.ts'
+import { KeyTurns, keySelector } from '../limits/key-turns.ts'
 import { BLOCK_BYTES, ENTRY_BYTES, ERROR_MEMORY_FACTOR, JOB, JOB_PART_BYTES, QUEUE_BYTES } from './queue-memory.ts'
+import { rankOf } from './ranks.ts'
 import { type ResultRecord, ResultState } from '../results/result-state.ts'
 import { TimeQueue } from './time-queue.ts'
 
@@ -47,7 +48,7 @@ export interface QueueId {
 export interface Job {
   /**
    * The job's state. `dead` means that it is waiting to be dead-lettered. `finished` marks a record that was completed or cancelled
-   * before it was tracked (at or beyond `nextOffset`, or in a key backlog), and must not become a job.
+   * before the scan reached it (at or beyond `nextOffset`, or in a key backlog), and must not become a job.
    */
   readonly state: 'ready' | 'leased' | 'dead' | 'finished'
   /** The delivery count. */
@@ -173,6 +174,10 @@ export function isUnfinished(job: Job | undefined): job is Job & { readonly stat
   return job !== undefined && job.state !== 'finished'
 }
 
+export function isMarker(job: Job | undefined): boolean {
+  return job?.state === 'finished'
+}
+
 /**
  * Whether a node has leased the job ahead of its AMQP or STOMP clients, and has not reported yet whether it has delivered it. Any settlement
  * is such a report.
@@ -222,8 +227,8 @@ export interface QueueProgress {
   /** All records below this offset are finished. */
   readonly startOffset: number
   /**
-   * The first offset that has not been scanned for jobs. A leased job can be at or beyond this offset only if the partition has lost the
-   * job's record and its worker has not been notified yet.
+   * The first offset that has not been scanned for jobs. A job can be at or beyond this offset only if it was admitted ahead, or if the
+   * partition has lost its record and its worker has not been notified yet.
    */
   readonly nextOffset: number
   /** The epoch of the partition leader that reported `nextOffset`. Undefined if unknown, as in the state of earlier versions. */
@@ -258,6 +263,10 @@ export interface QueueProgress {
   readonly pendingLetters?: QueuePendingLetters | undefined
   /** See `advance-lease.ts`. */
   readonly advanceLease?: QueueAdvanceLease | undefined
+  /** How often an operator has ended the pauses of all keys. */
+  readonly resumeCount?: number | undefined
+  /** The offset after the last job that was admitted ahead (see `intake.ts`). Undefined unless it is beyond `nextOffset`. */
+  readonly aheadOffset?: number | undefined
   /** Set only in `SHARED_PARTITION`. */
   readonly shared?: SharedState | undefined
 }
@@ -304,12 +313,13 @@ export class QueueState {
   /** `#ready` orders the deliverable jobs by rank. `#timed` orders leased and delayed jobs by their expiry time. */
   readonly #ready = new TimeQueue()
   readonly #timed = new TimeQueue()
-  /** The offsets of `finished` markers. */
-  readonly #markers = new TimeQueue()
+  /** The numbers of the blocks with `finished` markers, by their first offset. */
+  readonly #markedBlocks = new TimeQueue()
   /** The offsets of the unfinished jobs of each key, oldest first. */
   readonly #offsetsByKey = new Map<number, number[]>()
   #offsetsByDigest: Map<string, readonly number[]> | undefined
-  #keyLimits: KeyLimits | undefined
+  /** Replaces `#ready` while keys take turns. */
+  #turns: KeyTurns | undefined
   readonly #dead = new Set<number>()
   /** The attempt number of each lease that `restartLeases` has restarted, by offset. */
   #restartedAttempts: Map<number, number> | undefined
@@ -396,11 +406,12 @@ export class QueueState {
     return this.#pendingAcks
   }
 
-  /** When the next lease, backoff or job expires, in milliseconds since 1970. Undefined if there is none. */
+  /** When the next lease, backoff, hold or job expires, in milliseconds since 1970. Undefined if there is none. */
   get nextTimeMs(): number | undefined {
     const timedMs = this.#timed.first((offset, timeMs) => this.#waitsUntil(offset, timeMs))?.order
     const expiryMs = this.options.expiring.first((offset, timeMs) => expiryOf(this.job(offset)) === timeMs)?.order
-    return expiryMs === undefined ? timedMs : Math.min(expiryMs, timedMs ?? expiryMs)
+    const nextMs = Math.min(timedMs ?? Infinity, expiryMs ?? Infinity, this.options.keyHolds.nextEndMs ?? Infinity)
+    return nextMs === Infinity ? undefined : nextMs
   }
 
   /** Returns the job at `offset`, or undefined if it is finished, in a key backlog, or not scanned yet. */
@@ -418,9 +429,25 @@ export class QueueState {
     return this.#offsetsByDigest?.get(digest) ?? []
   }
 
-  /** Undefined unless the queue limits the leases per key. */
-  get keyLimits(): KeyLimits | undefined {
-    return this.#keyLimits
+  /** Undefined unless keys take turns. */
+  get turns(): KeyTurns | undefined {
+    return this.#turns
+  }
+
+  /** Whether only the oldest unfinished job of each key is deliverable. */
+  get isOrderedByKey(): boolean {
+    return (this.#progress?.keying?.perKey ?? 0) === 0
+  }
+
+  /** How many more jobs of the key `limits.perKey` allows to lease. */
+  freeLeasesOf(key: number): number {
+    if (key === 0 || this.isOrderedByKey) return Number.POSITIVE_INFINITY
+    return (this.#progress?.keying?.perKey ?? 0) - (this.#turns?.leasedCountOf(key) ?? 0)
+  }
+
+  /** How many jobs of the key may start now if it has this hold. */
+  startsOf(key: number, nowMs: number, hold = this.options.keyHolds.all.get(key)): number {
+    return Math.min(this.freeLeasesOf(key), this.options.keyHolds.startsOf(key, hold, nowMs))
   }
 
   block(number: number): Block {
@@ -437,39 +464,37 @@ export class QueueState {
     else if (record.kind === 'block') this.#setBlock(record.block, record.value ?? EMPTY_BLOCK)
     else if (isOptionRecord(record)) this.options.apply(record)
     else this.results.apply(record)
+    if (record.kind === 'key-hold') this.#turns?.resume(record.key)
   }
 
   /**
-   * Returns the offsets of at most `max` deliverable jobs, oldest first. With ordering by key, only the oldest job of each key is
-   * deliverable. This call does not lease the jobs: they stay available until a state record changes them.
+   * Returns the offsets of the next `max` deliverable jobs. With ordering by key, only the oldest job of each key is deliverable. This call
+   * does not lease the jobs: they stay available until a state record changes them.
    */
-  available(max: number): number[] {
+  available(max: number, nowMs: number): number[] {
+    if (this.#turns !== undefined)
+      return this.#turns.next(
+        max,
+        keySelector((key) => this.startsOf(key, nowMs)),
+      )
     const offsets: number[] = []
-    const isWithinLimit = this.#keyLimits?.selector()
     this.#ready.take(
       () => offsets.length < max,
-      (offset, rank) => {
-        const job = this.job(offset)
-        if (job?.state !== 'ready' || job.timeMs > 0 || isBlocked(job) || rank !== rankOf(offset, job)) return 'forget'
-        if (this.#progress?.review !== undefined && mayBeOutdated(job)) return 'forget'
-        if (isWithinLimit === undefined && job.key !== 0 && this.#offsetsByKey.get(job.key)?.[0] !== offset) return 'forget'
-        if (isWithinLimit?.(job.key) === false) {
-          this.#keyLimits?.park(job.key, offset)
-          return 'forget'
-        }
-        offsets.push(offset)
-        return 'keep'
-      },
+      (offset, rank) => (this.#isDeliverable(offset, rank) && offsets.push(offset) > 0 ? 'keep' : 'forget'),
     )
     return offsets
   }
 
-  /** Returns the offsets of at most `max` `finished` markers below `upTo`. */
+  /** Returns the offsets of the `finished` markers below `upTo`, or of about `max` if there are more. */
   markersBelow(upTo: number, max: number): number[] {
     const offsets: number[] = []
-    this.#markers.take(
-      (offset) => offset < upTo && offsets.length < max,
-      (offset) => (this.job(offset)?.state === 'finished' && offsets.push(offset) > 0 ? 'keep' : 'forget'),
+    this.#markedBlocks.take(
+      (firstOffset) => firstOffset < upTo && offsets.length < max,
+      (number, firstOffset) => {
+        const block = this.block(number)
+        for (const [index, job] of block.entries()) if (isMarker(job) && firstOffset + index < upTo) offsets.push(firstOffset + index)
+        return block.some(isMarker) ? 'keep' : 'forget'
+      },
     )
     return offsets
   }
@@ -493,6 +518,7 @@ export class QueueState {
    * had no coordinator. A backoff restarts only if more than its whole duration remains, because this coordinator's clock is behind.
    */
   restartLeases(nowMs: number): void {
+    this.options.keyHolds.restart(nowMs)
     const advance = this.#progress?.advanceLease
     if (advance?.isVoid === false) (this.#restartedAttempts ??= new Map()).set(advance.offset, 1)
     const restarts = (job: Job | undefined): job is Job =>
@@ -522,23 +548,34 @@ export class QueueState {
     return job?.timeMs === timeMs && job.state !== 'dead' && job.transaction === undefined
   }
 
+  /** Whether an entry of `#ready` is still valid. If not, a later change offers the job again. */
+  #isDeliverable(offset: number, rank: number): boolean {
+    const job = this.job(offset)
+    if (job?.state !== 'ready' || job.timeMs > 0 || isBlocked(job) || rank !== rankOf(offset, job)) return false
+    if (this.#progress?.review !== undefined && mayBeOutdated(job)) return false
+    return job.key === 0 || !this.isOrderedByKey || this.#offsetsByKey.get(job.key)?.[0] === offset
+  }
+
   #setProgress(progress: QueueProgress | undefined): void {
-    const isReviewed = this.#progress?.review !== undefined && progress?.review === undefined
+    const before = this.#progress
     this.#progress = progress
-    const perKey = progress?.keying?.perKey ?? 0
-    if (perKey === (this.#keyLimits?.perKey ?? 0) && !isReviewed) return
-    // The limit has changed or a review has ended, so any ready job may be deliverable now.
-    this.#keyLimits = perKey === 0 ? undefined : new KeyLimits(perKey)
+    const { perKey = 0, isFair, keyIntervalMs = 0 } = progress?.keying ?? {}
+    const hasOtherHolds = this.options.keyHolds.configure(keyIntervalMs, progress?.resumeCount ?? 0)
+    const isReviewed = before?.review !== undefined && progress?.review === undefined
+    if (perKey === (before?.keying?.perKey ?? 0) && isFair === before?.keying?.isFair && !hasOtherHolds && !isReviewed) return
+    // A limit has changed or a review has ended, so any ready job may be deliverable now.
+    this.#turns = perKey > 0 || isFair === true ? new KeyTurns((offset, rank) => this.#isDeliverable(offset, rank)) : undefined
     for (const [number, block] of this.#blocks)
       for (const [index, job] of block.entries()) {
-        this.#keyLimits?.changed(number * BLOCK_OFFSETS + index, undefined, job)
-        if (job?.state === 'ready') this.#offer(number * BLOCK_OFFSETS + index)
+        this.#turns?.changed(undefined, job)
+        if (job?.state === 'ready') this.#offer(number * BLOCK_OFFSETS + index, job)
       }
   }
 
   /** Makes `available` consider the job. */
-  #offer(offset: number): void {
-    this.#ready.add(offset, rankOf(offset, this.job(offset)))
+  #offer(offset: number, job = this.job(offset)): void {
+    if (this.#turns === undefined) this.#ready.add(offset, rankOf(offset, job))
+    else this.#turns.offer(job?.key ?? 0, offset, rankOf(offset, job))
   }
 
   #setBlock(number: number, block: Block): void {
@@ -547,14 +584,16 @@ export class QueueState {
     const isEmpty = block.every((job) => job === undefined)
     if (isEmpty) this.#blocks.delete(number)
     else this.#blocks.set(number, block)
-    let hasOtherErrors = false
+    let [hasOtherErrors, hasNewMarker] = [false, false]
     for (let index = 0; index < BLOCK_OFFSETS; index++) {
       const previous = before[index]
       const after = block[index]
       if (previous === after) continue
       this.#changed(number * BLOCK_OFFSETS + index, previous, after)
       hasOtherErrors ||= previous?.errors !== after?.errors
+      hasNewMarker ||= isMarker(after)
     }
+    if (hasNewMarker && !before.some(isMarker)) this.#markedBlocks.add(number, number * BLOCK_OFFSETS)
     if (hasOtherErrors) this.#errorBytes += errorBytesOf(block) - errorBytesOf(before)
     if (hadDead || this.#dead.size > 0) this.#stackBytes += stackBytesOf(block) - stackBytesOf(before)
   }
@@ -566,20 +605,18 @@ export class QueueState {
     if (after?.state === 'dead') this.#dead.add(offset)
     else this.#dead.delete(offset)
     if (previous?.options !== undefined || after?.options !== undefined) this.options.changed(offset, previous, after)
+    this.#turns?.changed(previous, after)
     const oldKey = orderingKeyOf(previous)
     const key = orderingKeyOf(after)
     if (oldKey !== key && oldKey !== 0) this.#removeFromKey(oldKey, offset)
     if (oldKey !== key && key !== 0) this.#addToKey(key, offset)
-    if (key !== 0 && after?.state === 'leased' && this.#keyLimits === undefined) this.#keepTurn(key, offset)
+    if (key !== 0 && after?.state === 'leased' && this.isOrderedByKey) this.#keepTurn(key, offset)
     if (previous?.latest?.digest !== after?.latest?.digest) this.#moveDigest(offset, previous?.latest?.digest, after?.latest?.digest)
-    const unparked = this.#keyLimits?.changed(offset, previous, after)
-    if (unparked !== undefined) this.#offer(unparked)
     if (previous?.transaction !== after?.transaction) this.#movePendingAck(offset, previous?.transaction, after?.transaction)
     if (after === undefined || after.transaction !== undefined) return
     if (after.rank !== undefined) this.#lastRank = Math.max(this.#lastRank, after.rank)
-    if (after.state === 'finished') this.#markers.add(offset, offset)
     if (after.state !== 'dead' && after.timeMs > 0) this.#timed.add(offset, after.timeMs)
-    if (after.state === 'ready' && after.timeMs === 0) this.#ready.add(offset, rankOf(offset, after))
+    if (after.state === 'ready' && after.timeMs === 0) this.#offer(offset, after)
   }
 
   #moveDigest(offset: number, from: string | undefined, to: string | undefined): void {
@@ -608,6 +645,7 @@ export class QueueState {
   }
 
   #count({ state, timeMs, reason, stack, key, latest, options }: Job, by: number): void {
+    if (state === 'finished') return
     const partCount = Number(key !== 0) + Number(latest !== undefined) + Number(options !== undefined)
     this.#jobBytes += by * (JOB.bytes + partCount * JOB_PART_BYTES + reason.length + (stack?.length ?? 0))
     if (state === 'leased') this.#leasedCount += by
@@ -639,7 +677,7 @@ export class QueueState {
     if (at >= 0) offsets.splice(at, 1)
     const [next] = offsets
     if (next === undefined) this.#offsetsByKey.delete(key)
-    else if (at === 0) this.#offer(next)
+    else if (at === 0 && this.isOrderedByKey) this.#offer(next)
   }
 }
 
@@ -654,11 +692,6 @@ export function orderingKeyOf(job: Job | undefined): number {
 /** Whether the job was redriven or retried under `ordering: 'latest'`, so that a newer job of its key may have finished already. */
 export function mayBeOutdated(job: Job | undefined): boolean {
   return job?.latest !== undefined && (job.latest.redriveDistance > 0 || job.options?.firstAttempt !== undefined)
-}
-
-/** Jobs are delivered in the order of this number. */
-export function rankOf(offset: number, job: Job | undefined): number {
-  return job?.latest?.rank ?? job?.rank ?? offset
 }
 
 export function blockOf(offset: number): number {

@@ -5,6 +5,7 @@ import { rescanOffset } from './intake.ts'
 import type { LiveQueue } from '../coordinator/live-queue.ts'
 import { isMovingBatch } from '../move-tasks/task-state.ts'
 import { isArchiveBehind } from '../results/archiver.ts'
+import { takesTurns } from '../limits/keying.ts'
 import type { QueueStatus } from './round.ts'
 
 /**
@@ -31,7 +32,7 @@ export function queueStatus(
   const waitMs = nextTimeMs === undefined ? undefined : Math.max(0, nextTimeMs - nowMs)
   const isPending = counts.dead > 0 || state.pendingAcks !== undefined || state.options.blocked.size > 0 || isShortOfMemory
   const pollMs = counts.dead > deadLetterFailures.refusedCount || isBehind ? DEAD_POLL_MS : isPending ? PENDING_POLL_MS : undefined
-  const next = counts.leased < leasesMax ? state.available(1)[0] : undefined
+  const next = counts.leased < leasesMax ? state.available(1, nowMs)[0] : undefined
   const advanceLease = openAdvanceLease(progress)
   return {
     nextOffset: progress?.nextOffset ?? 0,
@@ -46,5 +47,8 @@ export function queueStatus(
     isRechecking: progress?.recheck && true,
     advanceLeaseId: advanceLease?.id,
     advanceLeaseEnd: advanceLease?.endOffset,
+    takesTurns: takesTurns(progress?.keying) || undefined,
+    nextPriority: next === undefined ? undefined : state.job(next)?.options?.priority,
+    aheadOffset: progress?.aheadOffset,
   }
 }

@@ -5,7 +5,7 @@ import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_record
 import type { Retirement } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import type { Ordering } from '../../../protocol/jobs/queue-policy.ts'
 import type { ProducerEpoch } from '../../transactions/markers.ts'
-import type { ScannedRange } from './intake.ts'
+import type { ScannedJob, ScannedRange } from './intake.ts'
 
 export type { DecidedLease }
 
@@ -19,7 +19,7 @@ export type SettlementOutcome =
   /** Dead-letter the job without a retry. */
   | { readonly kind: 'reject'; readonly reason: string; readonly stack?: string | undefined }
   /** Release a job without using an attempt. If a shutdown has interrupted it, it no longer expires. With `pauseMs`, see `../limits/pause.ts`. */
-  | { readonly kind: 'return'; readonly pauseMs?: number; readonly isInterrupted?: boolean }
+  | { readonly kind: 'return'; readonly pauseMs?: number; readonly isInterrupted?: boolean; readonly keyPause?: KeyPause }
   /**
    * Extend the lease. `isStart` reports that the worker is about to run this job alone, because the job is suspected of crashing workers.
    */
@@ -28,6 +28,13 @@ export type SettlementOutcome =
   | { readonly kind: 'progress'; readonly progress: string }
   /** Sent by the partition leader: the record is no longer in the log. */
   | { readonly kind: 'gone' }
+
+/** Pauses the key of a released job: see `../limits/key-holds.ts`. */
+export interface KeyPause {
+  readonly durationMs: number
+  /** The hash of the key, which the partition leader adds. Undefined if the job's record is gone. */
+  readonly key?: number | undefined
+}
 
 export interface Settlement {
   readonly offset: number
@@ -79,10 +86,24 @@ export interface RoundPolicy {
   readonly ordering: Ordering
   /** Maximum number of leased jobs per key. 0: no limit. */
   readonly perKey: number
-  /** With `ordering: 'latest'`, no job is leased until the records below this offset are admitted, because they may supersede it. */
+  /** See `JobLimits`. */
+  readonly isFair?: boolean | undefined
+  readonly keyIntervalMs?: number | undefined
+  /**
+   * No job is leased until the records below this offset are admitted, because they may supersede it or have an earlier turn. Set with
+   * `ordering: 'latest'` and while keys take turns.
+   */
   readonly scanTarget?: number | undefined
   /** The number of jobs that the rate limit allows to lease. Undefined: no limit. */
   readonly startsMax?: number | undefined
+}
+
+/** See `../leader/priority-scans.ts`. */
+export interface UrgentJobs {
+  /** The jobs that were read beyond the round's scan, in offset order. */
+  readonly jobs: readonly ScannedJob[]
+  /** The highest priority that the other unread records may have. */
+  readonly priorityMin: number
 }
 
 /** Concurrent worker requests, which are decided together and share one commit. */
@@ -95,6 +116,8 @@ export interface RoundRequest {
   readonly gaps?: OffsetGaps | undefined
   /** The records that were scanned again to refill key backlogs, starting at the previous response's `rescanOffset`. */
   readonly rescanned?: ScannedRange | undefined
+  /** Set if unread records have priorities. */
+  readonly urgent?: UrgentJobs | undefined
   /** The workers of the queue disagree on whether jobs are ordered by key. */
   readonly hasMixedOrdering?: boolean
   /** The scan was cut short, because the queue has too many deduplication ids. */
@@ -163,6 +186,12 @@ export interface QueueStatus {
   readonly advanceLeaseId?: number | undefined
   /** The end of that lease, if it has a range of offsets. */
   readonly advanceLeaseEnd?: number | undefined
+  /** True if keys take turns, so that the leader must report the key of every record. */
+  readonly takesTurns?: boolean | undefined
+  /** The priority of the next available job. */
+  readonly nextPriority?: number | undefined
+  /** See `QueueProgress`. */
+  readonly aheadOffset?: number | undefined
 }
 
 export interface RoundResponse extends QueueStatus {
@@ -172,6 +201,8 @@ export interface RoundResponse extends QueueStatus {
   readonly hasSkippedJobs?: boolean | undefined
   /** True if the round was not applied and has no answers, because the leader must first report on the advance lease. */
   readonly isDeferred?: boolean | undefined
+  /** True if the queue has admitted all jobs of the round that have a priority. */
+  readonly hasAdmittedUrgent?: boolean | undefined
 }
 
 /** The size of the results and stack traces in a worker's settlements. */

@@ -10,6 +10,7 @@ import { isReserved, type Job, type QueueState, transactionKey } from './queue-s
 import type { Settlement, WorkerCall } from './round.ts'
 import { isSqsWorker } from './sqs-rules.ts'
 import { isDeadLetterHolder, isExchangeWorker } from '../exchange-workers.ts'
+import { endHolds } from '../limits/hold-decisions.ts'
 import { isWebhookWorker } from '../webhook-queues.ts'
 
 /** Maximum number of leases and backoffs that one decision expires. */
@@ -134,6 +135,7 @@ export function expireDueJobs(state: QueueState, draft: Draft, nowMs: number, ru
     }
   }
   finishOverdue(state, draft, nowMs)
+  endHolds(state, draft, nowMs)
 }
 
 /** AMQP, STOMP and SQS clients report no errors, and return messages routinely. */

@@ -37,6 +37,11 @@ export class TimeQueue {
     }
   }
 
+  /** Removes the first entry. */
+  shift(): void {
+    this.#heap.pop()
+  }
+
   /**
    * Passes entries to `visit` in sort order while `shouldContinue` returns true. An entry stays in the heap only if `visit` returns `keep`.
    */

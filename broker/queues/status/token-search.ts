@@ -59,7 +59,23 @@ export class TokenSearch {
     }
     const uncertain = await this.#findDelayed(place, missing().filter(isDelayedToken), isExact, found)
     const wanted = new Set(missing())
-    if (wanted.size === 0) return found
+    const [start, likely] = await this.#searchRecent(place, from, wanted, found)
+    for (const token of uncertain) if (wanted.delete(token)) found.set(token, 'delayed')
+    // The record's timestamp can come from a clock that is behind the one in the token.
+    await this.#search(place, start, likely, 'committed', wanted, found)
+    return found
+  }
+
+  /** Like `find`, but only in the log, and only from the times of the tokens on. It may therefore miss a job. */
+  async findRecent(place: QueuePlace, tokens: readonly string[]): Promise<Map<string, Whereabouts>> {
+    const found = new Map<string, Whereabouts>()
+    await this.#searchRecent(place, 0, new Set(tokens), found)
+    return found
+  }
+
+  /** Returns the range of offsets from `from` on that it has skipped. */
+  async #searchRecent(place: QueuePlace, from: number, wanted: Set<string>, found: Map<string, Whereabouts>): Promise<[number, number]> {
+    if (wanted.size === 0) return [0, 0]
     const target = { kind: 'timestamp', timestampMs: Math.min(...Array.from(wanted, timeOfToken)) } as const
     const [position] = await lookUpPositions(this.#broker, [{ topic: place.source.name, partition: place.queueId.partition, target }])
     if (position === undefined || TidemarkError.is(position)) throw TidemarkError.from(position)
@@ -68,10 +84,7 @@ export class TokenSearch {
     const likely = Math.max(start, position.found?.offset ?? stableOffset)
     await this.#search(place, likely, stableOffset, 'committed', wanted, found)
     await this.#search(place, Math.max(start, stableOffset), highWatermark, 'uncommitted', wanted, found)
-    for (const token of uncertain) if (wanted.delete(token)) found.set(token, 'delayed')
-    // The record's timestamp can come from a clock that is behind the one in the token.
-    await this.#search(place, start, likely, 'committed', wanted, found)
-    return found
+    return [start, likely]
   }
 
   /** Reads the tokens of records, by offset. Omits deleted records, and has an empty string for a record without a token. */

@@ -1,9 +1,10 @@
 /** The requests about one job, which is identified by its id, or by its group, partition and offset. */
 import { isUtf8 } from 'node:buffer'
-import { parseJobId } from '../../../protocol/jobs/job-ids.ts'
+import { qualifiedId, queueRefOf } from '../../../protocol/jobs/custom-ids.ts'
 import { missingResultError, reasonWithCause } from '../../../protocol/jobs/job-states.ts'
 import { isJson } from '../../../protocol/json/json-check.ts'
 import { compactJson } from '../../../protocol/json/json-source.ts'
+import { validateGroupId } from '../../../protocol/naming/names.ts'
 import { audited } from '../../access/audit/audited.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
@@ -21,7 +22,12 @@ import { bodyOf } from './json-body.ts'
 import type { BodyExchange } from './request-body.ts'
 import { count, described, type Fields, flag, json, object, type Route, ref, text, DESCRIBE_JOB, WORK } from './route.ts'
 
-const JOB = { id: described(text, 'Replaces group, partition and offset.'), group: text, partition: count, offset: count }
+const JOB = {
+  id: described(text, 'The id that adding the job has returned, or your own id together with group.'),
+  group: text,
+  partition: count,
+  offset: count,
+}
 const QUERY = { ...JOB, wait: described(text, 'How long to wait for the job to finish, such as 20s.') }
 const CANCEL_FIELDS = { ...JOB, freeDedupe: flag('Lets another job use its dedupe value.') }
 const RETRY_FIELDS = {
@@ -132,10 +138,14 @@ async function withStatus(
 function jobOf(topic: string, fields: Partial<Record<keyof typeof JOB, unknown>>): CancelJobRequest {
   const { id, group } = fields
   if (id !== undefined) {
-    const job = parseJobId(id)
-    if ((group ?? fields.partition ?? fields.offset) !== undefined) throw invalidRequest('send either id, or group, partition and offset')
+    const isOwn = typeof group === 'string' && typeof id === 'string' && !id.startsWith('j~')
+    if (isOwn) validateGroupId(group)
+    const qualified = isOwn ? qualifiedId({ topic, group }, id) : id
+    const job = queueRefOf(qualified)
+    if (((isOwn ? undefined : group) ?? fields.partition ?? fields.offset) !== undefined)
+      throw invalidRequest('send either id, or group, partition and offset')
     if (job.topic !== topic) throw invalidRequest(`the job belongs to topic ${job.topic}, but the path names ${topic}`)
-    return { topic, group: job.group, partition: job.partition, offset: 0, id: id as string }
+    return { topic, group: job.group, partition: job.partition ?? 0, offset: 0, id: qualified as string }
   }
   const numberIn = (name: 'partition' | 'offset', max: number): number | undefined => {
     const given = fields[name]

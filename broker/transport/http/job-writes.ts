@@ -1,16 +1,17 @@
 /** `POST /queues/TOPIC/add`: adds one job or a list of jobs, and returns their ids. All are validated before any is written. */
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { DEPENDENCIES_MAX } from '../../../protocol/jobs/job-headers.ts'
-import { formatJobId } from '../../../protocol/jobs/job-ids.ts'
-import { type CheckedJob, checkJobOptions, type JobOptions } from '../../../protocol/jobs/job-options.ts'
+import { type CheckedJob, checkJobOptions, type JobOptions, publicIdOf } from '../../../protocol/jobs/job-options.ts'
+import { PRIORITY_MAX } from '../../../protocol/records/priorities.ts'
 import { parseRecord, RECORD_FIELDS, type RecordInput } from '../../../protocol/json/record-input.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
-import { type JobRecord, planJobs } from '../../queues/operations/plan-jobs.ts'
+import { type JobRecord, planJobs, takenAmong } from '../../queues/operations/plan-jobs.ts'
+import type { QueueName } from '../../queues/operations/reset-queues.ts'
 import { openWriter } from '../../records/operations/open-writer.ts'
 import { invalidRecordError } from '../../records/schema-check.ts'
-import type { NewRecord, TopicWriter } from '../../records/topic-writer.ts'
+import type { NewRecord, TopicWriter, WrittenRecord } from '../../records/topic-writer.ts'
 import { replyError } from './exchange.ts'
 import { isObject, type ParsedJson, withoutNulls } from './json.ts'
 import { checkFields, parseBody } from './json-body.ts'
@@ -42,6 +43,8 @@ export const NEW_JOB = {
   ...CONTENT,
   partition: PLACEMENT.partition,
   ...DELAY,
+  id: described(text, 'Your own id. While the queue has a job or an outcome with it, adding it again changes nothing.'),
+  priority: described({ type: 'integer', minimum: 0, maximum: PRIORITY_MAX }, 'Jobs with higher numbers start first. Default: 0.'),
   dedupe: described(text, "Jobs with the same value run once within the topic's jobs.dedupe.window.ms."),
   expires: described(duration, 'The job fails unless it starts within this duration, or by this date. A number is a duration.'),
   after: described({ ...list(text), maxItems: DEPENDENCIES_MAX }, 'The ids of the jobs that must complete first.'),
@@ -49,6 +52,8 @@ export const NEW_JOB = {
 }
 
 const JOB_FIELDS = Object.keys(NEW_JOB)
+
+const NOT_WRITTEN: WrittenRecord = { partition: undefined, offset: undefined, error: undefined }
 
 interface ParsedJob {
   readonly record: RecordInput
@@ -62,6 +67,8 @@ interface Batch {
   readonly writer: TopicWriter
   readonly encoding: RequestEncoding
   readonly records: readonly JobRecord[]
+  /** The records whose ids other jobs have. */
+  readonly taken: ReadonlySet<JobRecord>
 }
 
 /** The error of a job, with its position if the body is a list. */
@@ -96,11 +103,13 @@ async function addJobs(exchange: BodyExchange, broker: Broker, context: RequestC
     if (!(error instanceof InvalidJob)) throw withOutcome(TidemarkError.from(error), 'failed')
     return replyError(exchange, withOutcome(TidemarkError.from(error.cause), 'failed'), { index: error.index, written: 0 })
   }
-  const { group, isOne, writer, encoding, records } = batch
-  const results = await writer.write(records, { retryMs: broker.router.failoverMs })
+  const { group, isOne, writer, encoding, records, taken } = batch
+  const fresh = records.filter((record) => !taken.has(record))
+  const outcomes = (await writer.write(fresh, { retryMs: broker.router.failoverMs })).values()
+  const results = records.map((record) => (taken.has(record) ? NOT_WRITTEN : (outcomes.next().value as WrittenRecord)))
   replyWritten(exchange, results, isOne ? undefined : 'jobs', encoding, (written, index) => {
-    const { token, partition = written.partition as number } = records[index] as JobRecord
-    return { id: formatJobId({ topic, group, partition, token, offset: written.offset }) }
+    const { token, customId, partition = written.partition as number } = records[index] as JobRecord
+    return { id: publicIdOf({ topic, group, partition, token, offset: written.offset }, customId) }
   })
 }
 
@@ -118,7 +127,7 @@ async function readBatch(exchange: BodyExchange, broker: Broker, context: Reques
   await broker.time.whenKnown()
   for (const job of list) checkDeliverAt(job, broker.time)
   const nowMs = broker.time.atMost()
-  const jobs = eachJob(list, (job) => parseJob(job, nowMs))
+  const jobs = eachJob(list, (job) => parseJob(job, { topic, group }, nowMs))
   const writer = await openWriter(context, broker, topic)
   const encoding = new RequestEncoding(exchange, broker, context.access)
   const encoded = await encoding.encode(
@@ -134,7 +143,7 @@ async function readBatch(exchange: BodyExchange, broker: Broker, context: Reques
   const [invalid] = await writer.findInvalid(records)
   if (invalid !== undefined)
     throw new InvalidJob(withCause(invalidRecordError(invalid.reason), encoded, invalid.index), isOne ? undefined : invalid.index)
-  return { group, isOne, writer, encoding, records }
+  return { group, isOne, writer, encoding, records, taken: await takenAmong(context, broker, { topic, group }, records) }
 }
 
 async function readList(exchange: BodyExchange): Promise<Pick<Batch, 'group' | 'isOne'> & { readonly list: readonly ParsedJson[] }> {
@@ -149,10 +158,13 @@ async function readList(exchange: BodyExchange): Promise<Pick<Batch, 'group' | '
   return { group, isOne: false, list: elementsOf(jobs, source, 'jobs') }
 }
 
-function parseJob({ json, source }: ParsedJson, nowMs: number): ParsedJob {
+function parseJob({ json, source }: ParsedJson, queue: QueueName, nowMs: number): ParsedJob {
   if (!isObject(json)) throw invalidRequest('a job must be an object such as {"value": {"file": "a.mov"}}')
   checkFields(json, JOB_FIELDS)
   if (!['string', 'number'].includes(typeof (json.expires ?? 0))) throw invalidRequest('expires must be a duration such as "1h", or a date')
   const recordFields = Object.fromEntries(Object.entries(json).filter(([name]) => RECORD_FIELDS.includes(name)))
-  return { record: parseRecord({ json: recordFields, source }, nowMs), options: checkJobOptions(withoutNulls(json) as JobOptions, nowMs) }
+  return {
+    record: parseRecord({ json: recordFields, source }, nowMs),
+    options: checkJobOptions(withoutNulls(json) as JobOptions, queue, nowMs),
+  }
 }

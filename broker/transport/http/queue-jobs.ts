@@ -3,7 +3,7 @@ import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { Filter } from '../../../protocol/records/filter.ts'
 import { CONCURRENCY_MAX, ORDERINGS, PER_KEY_MAX, parseLimits, policyOf } from '../../../protocol/jobs/queue-policy.ts'
 import { validJobHeaders } from '../../../protocol/jobs/job-headers.ts'
-import { formatJobId } from '../../../protocol/jobs/job-ids.ts'
+import { publicIdOf } from '../../../protocol/jobs/job-options.ts'
 import { RESULT_BYTES_MAX } from '../../../protocol/jobs/job-results.ts'
 import { compactJson, memberSources } from '../../../protocol/json/json-source.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -51,9 +51,11 @@ const RECEIVE_FIELDS = {
       concurrency: described({ type: 'integer', minimum: 1, maximum: CONCURRENCY_MAX }, 'The number of jobs that run at a time.'),
       perKey: described({ type: 'integer', minimum: 1, maximum: PER_KEY_MAX }, 'The number of jobs with one key that run at a time.'),
       rate: described(text, 'The number of job starts per period across all workers, such as `10/s`.'),
+      ratePerKey: described(text, 'Like rate, for the jobs of each key.'),
     },
     [],
   ),
+  fair: flag('Keys take turns. A limit per key implies it.'),
   start: described({ type: 'string', enum: ['earliest', 'latest'] }, 'Where a new group starts. Default: earliest.'),
   results: flag('The worker reports results, so the queue also stores the outcomes of failed jobs.'),
   decode: DECODE,
@@ -85,6 +87,7 @@ export const WORKER_ROUTES: readonly Route[] = [
   settleRoute('retry', 'Returns jobs to the queue, to be redelivered after a delay.', {
     after: described(duration, `The delay. Default: ${RETRY_DELAY_DEFAULT}.`),
     rateLimited: flag('Pauses the whole queue for the delay, even if the lease has ended, and uses no attempt.'),
+    scope: described({ type: 'string', enum: ['queue', 'key'] }, "With rateLimited, key pauses only the job's key. Default: queue."),
     reason: text,
     stack: text,
   }),
@@ -114,7 +117,11 @@ async function receive(exchange: BodyExchange, broker: Broker, context: RequestC
     throw invalidRequest('group is required, as in {"group": "mailers"}: it identifies the workers that share the jobs')
   const ordering = ORDERINGS.find((one) => one === (body.ordering ?? 'none'))
   if (ordering === undefined) throw invalidRequest(`ordering is ${JSON.stringify(body.ordering)}, expected none, key or latest`)
-  const limits = parseLimits(isObject(body.limits) ? withoutNulls(body.limits) : body.limits, ordering, 'INVALID_REQUEST')
+  const limits = parseLimits(
+    { ...body, limits: isObject(body.limits) ? withoutNulls(body.limits) : body.limits },
+    ordering,
+    'INVALID_REQUEST',
+  )
   if (start !== 'earliest' && start !== 'latest') throw invalidRequest(`start is ${JSON.stringify(start)}, expected earliest or latest`)
   for (const name of ['results', 'decode'])
     if (typeof (body[name] ?? false) !== 'boolean') throw invalidRequest(`${name} is ${JSON.stringify(body[name])}, expected true or false`)
@@ -154,8 +161,8 @@ function textOf(worker: Worker, job: ReceivedJob, content: Content, decodingMs: 
   const leaseMs = Math.max(0, job.leaseMs - decodingMs)
   const { offset, timestampMs: timestamp } = record
   const receipt = encodeReceipt({ ...worker, worker: job.worker, partition, offset, attempt })
-  const { token, after } = validJobHeaders(record.headers, worker.topic) ?? {}
-  const id = token && formatJobId({ topic: worker.topic, group: worker.group, partition, token, offset })
+  const { token, customId, after } = validJobHeaders(record.headers, worker.topic) ?? {}
+  const id = token && publicIdOf({ topic: worker.topic, group: worker.group, partition, token, offset }, customId)
   return recordText({ receipt, partition, offset, timestamp, attempt, leaseMs, id, after: after?.length ? after : undefined }, content)
 }
 
@@ -222,10 +229,13 @@ function outcomeOf(kind: SettlementKind, { json, source }: ParsedBody): Settleme
       return { kind: 'progress', progress: compactJson(progress) }
     }
     case 'retry': {
-      const { rateLimited = false } = body
+      const { rateLimited = false, scope = 'queue' } = body
       if (typeof rateLimited !== 'boolean') throw invalidRequest(`rateLimited is ${JSON.stringify(rateLimited)}, expected true or false`)
       const delayMs = durationOf(body.after ?? RETRY_DELAY_DEFAULT, 'after')
-      return rateLimited ? { kind: 'return', pauseMs: delayMs } : { kind: 'retry', delayMs, reason, stack }
+      if (scope !== 'queue' && scope !== 'key') throw invalidRequest(`scope is ${JSON.stringify(scope)}, expected queue or key`)
+      if (!rateLimited && body.scope !== undefined) throw invalidRequest('scope requires "rateLimited": true')
+      if (!rateLimited) return { kind: 'retry', delayMs, reason, stack }
+      return scope === 'key' ? { kind: 'return', keyPause: { durationMs: delayMs } } : { kind: 'return', pauseMs: delayMs }
     }
     case 'reject':
       return { kind: 'reject', reason, stack }

@@ -9,6 +9,7 @@ import { PartitionQueue, type PartitionQueueParts } from '../../../broker/queues
 import type { RoundRequest } from '../../../broker/queues/state/round.ts'
 import { ReadLease, ReadMemory } from '../../../broker/limits/read-memory.ts'
 import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
+import { PrioritySpans } from '../../../log/priority-spans.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { silentLog } from '../../../runtime/node.ts'
 import { VirtualTime } from '../../sim/virtual-time.ts'
@@ -25,7 +26,7 @@ interface Options extends Pick<PartitionQueueParts, 'decide' | 'isPaused'> {
 
 /** A queue of a partition with five records. */
 function queueWith(time: VirtualTime, { checkLeadership = () => {}, batches = [], ...parts }: Options): PartitionQueue {
-  const log = { logStartOffset: 0, readCached: () => undefined, read: () => Promise.resolve(batches) }
+  const log = { logStartOffset: 0, prioritySpans: new PrioritySpans(), readCached: () => undefined, read: () => Promise.resolve(batches) }
   const partition = {
     name: 'jobs-0',
     highWatermark: 5,
@@ -47,6 +48,7 @@ function queueWith(time: VirtualTime, { checkLeadership = () => {}, batches = []
     purgatory: new Purgatory(time, time, 10),
     deadlines: new Deadlines(time, time),
     readMemory: new ReadMemory(MIB, { clock: time, timers: time }),
+    supportsPriorities: () => true,
     isAddedLater: () => Promise.resolve(false),
     consumerCountOf: () => 0,
     shared: {

@@ -49,7 +49,11 @@ describe('work rejects', () => {
     [{ retry: { pause: 1 } }, /retry has no option "pause"/],
     [{ timeout: 0 }, /timeout is 0ms/],
     [{ limits: 2 }, /limits is 2, expected an object/],
-    [{ limits: { perkey: 2 } }, /unknown limit "perkey", expected perKey, rate or concurrency/],
+    [{ limits: { perkey: 2 } }, /unknown limit "perkey", expected perKey, rate, ratePerKey or concurrency/],
+    [{ limits: { ratePerKey: '5' } }, /limits.ratePerKey is "5", expected a number of jobs per period/],
+    [{ limits: { rate: '1/s', ratePerKey: '2/s' } }, /limits.ratePerKey \("2\/s"\) is higher than limits.rate \("1\/s"\)/],
+    [{ fair: 'yes' }, /fair is "yes", expected true or false/],
+    [{ fair: false, limits: { perKey: 1 } }, /keys always take turns under a limit per key/],
     [{ limits: { perKey: 0 } }, /limits.perKey is 0, expected a whole number from 1 to 10000/],
     [{ limits: { perKey: 2 }, ordering: 'key' }, /limits.perKey cannot be combined with ordering 'key'/],
     ...[60, '60', '0/s', '1/0s', '1.5/s', '60/min', '1/2d', '2000000/s'].map(

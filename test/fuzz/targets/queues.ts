@@ -51,6 +51,7 @@ function validBlock(chance: Chance): Buffer {
         expiriesMs: each(0, 5, -5),
         blockedSinceMs: each(0, 9),
         firstAttempts: each(0, 1, 6),
+        priorities: each(0, 7, 263),
       },
     ]),
     errors: pick(chance, [
@@ -72,7 +73,8 @@ function validPage(chance: Chance): Buffer {
 
 function validClaims(chance: Chance): Buffer {
   const claims = Buffer.concat([1, 2, 3].map((offset) => claimOf(Buffer.from(pick(chance, ['a', 'b'])), offset, 5)))
-  return encodeRecord({ ...QUEUE, kind: 'claims', slot: 1, value: { partition: 0, leaderEpoch: 1, claimedMs: 5, claims } }).value as Buffer
+  return encodeRecord({ ...QUEUE, kind: 'claims', table: 'dedupe', slot: 1, value: { partition: 0, leaderEpoch: 1, claimedMs: 5, claims } })
+    .value as Buffer
 }
 
 function validWaiver(chance: Chance): Buffer {
@@ -96,6 +98,9 @@ const KINDS: readonly (readonly [QueueRecordKey['subject'], ValueGenerator])[] =
   [{ $case: 'claims', value: 0 }, sampleOf('QueueClaimsValue')],
   [{ $case: 'claims', value: 1 }, validClaims],
   [{ $case: 'claims', value: 2 }, validWaiver],
+  [{ $case: 'idClaims', value: 1 }, validClaims],
+  [{ $case: 'announcedIds', value: 1 }, validClaims],
+  [{ $case: 'keyHold', value: 7 }, sampleOf('QueueKeyHold')],
   [{ $case: 'cause', value: 0 }, sampleOf('QueueFailureCause')],
   [{ $case: 'cause', value: 3 }, validCause],
   [{ $case: 'holds', value: true }, sampleOf('QueueHoldsValue')],
@@ -130,9 +135,9 @@ export const queueTargets: readonly Target[] = [
       if (record.kind === 'block') must(!record.value?.some((job) => Number.isNaN(job?.timeMs)), 'jobs can be ordered by their deadlines')
       const state = new QueueState(QUEUE)
       state.apply(record)
-      for (const offset of state.available(BLOCK_OFFSETS)) must(state.job(offset)?.state === 'ready', 'an available job is ready')
+      for (const offset of state.available(BLOCK_OFFSETS, 0)) must(state.job(offset)?.state === 'ready', 'an available job is ready')
       state.apply({ ...record, value: null })
-      must(state.available(1).length + state.due(Number.MAX_VALUE, 1).length === 0, 'a tombstone removes all jobs of its record')
+      must(state.available(1, 0).length + state.due(Number.MAX_VALUE, 1).length === 0, 'a tombstone removes all jobs of its record')
       must(state.stackBytes + state.errorBytes + state.options.causes.bySource.size === 0, 'a tombstone removes all failure details')
     },
   },

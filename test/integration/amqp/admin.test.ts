@@ -83,7 +83,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   })
 
   it.each<[string, AmqpResource]>([
-    ['does not support it', { kind: 'queue', name: 'q', arguments: { 'x-max-priority': 1 } }],
+    ['does not support it', { kind: 'queue', name: 'q', arguments: { 'x-max-length-bytes': 1 } }],
     ['needs a name', { kind: 'queue', name: '' }],
     ['exceeds 255 bytes', { kind: 'exchange', name: 'é'.repeat(128) }],
     ['reserved prefix', { kind: 'queue', name: 'amq.rabbitmq.reply-to' }],

@@ -26,15 +26,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const command = 'amqp import rabbitmq-definitions.json'
     const dryRun = await cli(`${command} --dry-run`)
     expect(dryRun).toMatchObject({ code: 0, stdout: expect.stringContaining('+ queue orders in shop') })
-    const omitted = [
-      'user shop',
-      'permissions of shop',
-      'topic permissions',
-      'shovel relay',
-      'x-max-priority=5',
-      'queue history',
-      'policy expiry',
-    ]
+    const omitted = ['user shop', 'permissions of shop', 'topic permissions', 'shovel relay', 'queue history', 'policy expiry']
     for (const text of omitted) expect(dryRun.stderr).toContain(`omitted: ${text}`)
     expect(await cli(`${command} --yes`)).toMatchObject({ code: 0, stdout: dryRun.stdout })
     const channel = await channelTo(cluster())

@@ -245,6 +245,6 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const [channel, other] = await channels()
     await cluster().createTopic('stream')
     await expect(channel.assertQueue('stream')).rejects.toThrow(/406.*retention.hold.unfinished/)
-    await expect(other.assertQueue('ranked', { maxPriority: 5 })).rejects.toThrow(/406.*x-max-priority/)
+    await expect(other.assertQueue('ranked', { maxPriority: 256 })).rejects.toThrow(/406.*x-max-priority.*0 to 255/)
   })
 })

@@ -24,7 +24,7 @@ const READ_ONLY = words(`
   Cluster/DescribeCluster, Cluster/DescribeConfigs, Cluster/ListReassignments, Cluster/DescribeQuorum, Log/Fetch, Log/FetchStream,
   Backlogs/DescribeBacklog,
   Log/ListOffsets, Log/DescribeLogs, Groups/FindCoordinators, Groups/FetchOffsets, Groups/ListGroups, Groups/DescribeGroups,
-  Quotas/DescribeQuotas, Access/DescribeUsers, Access/ListRules, Access/CheckAccess, Queues/DescribeQueues, Queues/PeekJobs,
+  Quotas/DescribeQuotas, Access/DescribeUsers, Access/ListRules, Access/CheckAccess, Queues/DescribeQueues, Queues/PeekJobs, Queues/FindJobs,
   Schedules/CountDelayedRecords, Schedules/ListDelayedRecords, TransactionAdmin/ListTransactions, TransactionAdmin/ListOpenTransactions,
   DeadLetters/ListDeadLetters, Push/ListSubscriptions, Push/ValidateSubscription,
   Schedules/ListSchedules, Schedules/PreviewSchedule, GET /topics/{topic}/records,
@@ -38,7 +38,7 @@ const READ_ONLY = words(`
 /** Producing, consuming and working on queues are not administration. */
 const DATA_PLANE = words(`
   Cluster/InitProducer, Log/Produce, Log/ProduceStream, Groups/Heartbeat, Groups/CommitOffsets, Queues/Work, Queues/WorkStream,
-  Jobs/PrepareJobs, Schedules/DelayRecords, Schedules/StageDelayedRecords,
+  Jobs/PrepareJobs, Jobs/ReserveJobIds, Schedules/DelayRecords, Schedules/StageDelayedRecords,
   POST /topics/{topic}/records, POST /queues/{topic}/receive, POST /queues/{topic}/ack,
   POST /queues/{topic}/add, POST /queues/{topic}/retry, POST /queues/{topic}/reject, POST /queues/{topic}/extend, POST /queues/{topic}/progress,
   Produce, InitProducerId, OffsetCommit, JoinGroup, Heartbeat, LeaveGroup, SyncGroup, ConsumerGroupHeartbeat, ShareGroupHeartbeat,

@@ -188,6 +188,8 @@ const TOPIC_CALLS: Readonly<Record<string, (topic: string) => object>> = {
   'Cluster/DescribeConfigs': (topic) => ({ resources: [{ scope: 'CONFIG_SCOPE_TOPIC', name: topic }] }),
   'Queues/DescribeQueues': (topic) => ({ topic }),
   'Queues/PurgeQueues': (topic) => ({ group: 'workers', topic }),
+  'Queues/FindJobs': (topic) => ({ group: 'workers', topic }),
+  'Jobs/ReserveJobIds': (topic) => ({ group: 'workers', topic }),
   'Jobs/PrepareJobs': (topic) => ({ group: 'workers', topic }),
   'Jobs/DescribeJobs': (topic) => ({ group: 'workers', topic, offsets: [0] }),
   'Jobs/CancelJob': (topic) => ({ group: 'workers', topic, offset: 0 }),

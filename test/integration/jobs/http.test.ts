@@ -1,6 +1,6 @@
 /** Adding jobs over HTTP, and naming them by their ids. */
 import { describe, expect, it } from 'vitest'
-import { formatJobId, parseJobId, timeOfToken } from '../../../protocol/jobs/job-ids.ts'
+import { formatJobId, parseJobId } from '../../../protocol/jobs/job-ids.ts'
 import { Bucket } from '../archive/archive-support.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES, shareCluster } from '../topologies.ts'
 import { endOffsetOf, newQueue, startWorker, textQueue, times } from './job-support.ts'
@@ -64,8 +64,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
 
     const late = await add({ value: 'late', delay: '1h' })
     const later = await add({ value: 'later', after: [late.id] })
-    expect(timeOfToken(parseJobId(later.id).token)).toBe(timeOfToken(parseJobId(late.id).token) + 1)
-    for (const { id } of [late, later]) expect(await get(`status?id=${id}`)).toMatchObject({ state: 'delayed' })
+    expect(await get(`status?id=${late.id}`)).toMatchObject({ state: 'delayed' })
+    expect(await get(`status?id=${later.id}`)).toMatchObject({ state: 'waiting', waitingFor: [late.id] })
     expect(await post('cancel', { id: late.id })).toMatchObject({ state: 'cancelled' })
   })
 
@@ -83,7 +83,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const unknown = formatJobId({ topic: 'invalid', group: 'g', partition: 0, token: 'a'.repeat(13), offset: 7 })
     const refusal = (status: number, cause: string) => ({ status, message: expect.stringContaining(cause) })
     for (const [fields, status, cause] of [
-      [{ after: ['17'] }, 400, 'not a job id'],
+      [{ after: ['j~17'] }, 400, 'not a job id'],
       [{ after: unknown }, 400, 'must be a list'],
       [{ after: [unknown] }, 404, 'does not exist'],
       [{ after: times(10_001, () => unknown) }, 400, 'at most 10000'],
@@ -109,7 +109,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await Array.fromAsync(shared().tm.admin.delayed.list('invalid'))).toEqual([])
 
     expect(await get(`status?id=${unknown}`)).toMatchObject(refusal(404, unknown))
-    expect(await get('status?id=17')).toMatchObject(refusal(400, 'not a job id'))
+    expect(await get('status?id=j~17')).toMatchObject(refusal(400, 'not a job id'))
     expect(await get(`status?id=${unknown}&offset=1`)).toMatchObject(refusal(400, 'either id'))
     expect(await httpQueue(shared(), 'other').post('cancel', { id: unknown })).toMatchObject(refusal(400, 'belongs to topic invalid'))
   })

@@ -123,7 +123,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const queue = await newQueue(shared(), 'invalid')
     const unknown = 'j~invalid~g~0~aAAAAAAAAAAAA~0'
     const cases: [object, RegExp][] = [
-      [{ after: ['17'] }, /"17" is not a job id/],
+      [{ after: ['j~17'] }, /"j~17" is not a job id/],
       [{ after: [Promise.resolve(unknown)] }, /a promise is not a job id/],
       [{ after: unknown }, /must be a list/],
       [{ after: [unknown] }, /^UNKNOWN_JOB/],
@@ -134,7 +134,6 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       [{ expires: Date.now() }, /a number is a duration/],
       [{ dedupe: '' }, /dedupe must be a string/],
       [{ dedup: 'a' }, /did you mean dedupe/],
-      [{ priority: 1 }, /use one topic per priority/],
     ]
     for (const [options, message] of cases) expect(await failureOf(queue.add('a', options))).toMatch(message)
     expect(await failureOf(Reflect.apply(queue.add.bind(queue), queue, ['name', {}, {}]))).toMatch(/jobs have no name/)

@@ -27,7 +27,7 @@ const INVALID: readonly (readonly [string, () => string])[] = [
   ['exceeds the limit', () => `${SEND}\n${'a'.repeat(17 * MIB)}`],
   ['exceeds 255 bytes', () => `SEND\ndestination:/topic/${'a'.repeat(256)}\n\n\0`],
   ['no unacknowledged message', () => 'ACK\nid:1\n\n\0'],
-  ['x-max-priority', () => 'SEND\ndestination:/queue/a\nx-max-priority:3\n\n\0'],
+  ['x-max-priority', () => 'SEND\ndestination:/queue/a\nx-max-priority:256\n\n\0'],
   ['x-stream-max-segment-size-bytes', () => 'SEND\ndestination:/queue/a\nx-stream-max-segment-size-bytes:1\n\n\0'],
   ['x-stream-match-unfiltered', () => 'SUBSCRIBE\ndestination:/topic/a\nx-stream-match-unfiltered:true\n\n\0'],
 ]

@@ -163,6 +163,8 @@ const METHODS: Table<Admin> = {
     },
     describe: 'reads',
     peek: 'reads',
+    find: 'reads',
+    backlogsByKey: 'reads',
     retryNow: { rpc: 'work', given: delayJob, run: (admin, name) => admin.queues.retryNow(queueOf(name)) },
     // The count omits the job that the first attempt purged.
     purge: { rpc: 'purgeQueues', given: delayJob, run: (admin, name) => admin.queues.purge(queueOf(name)), retryResult: 0 },

@@ -7,7 +7,7 @@ import { ALLOW_RECEIVERS, Receiver, subscribe, webhookOn } from './push-support.
 
 it.for(TOPOLOGIES)('keeps the delayed records of a webhook that has never run ($name)', async ({ deploy }) => {
   const started = Promise.withResolvers<Broker>()
-  const start: StartOptions = { testClock: { offsetMs: 0, attach: started.resolve } }
+  const start: StartOptions = { testClock: { offsetMs: 0, offsetAt: () => 0, attach: started.resolve } }
   const cluster = await deploy({ settings: ALLOW_RECEIVERS, start })
   const { view, controller, catchUp } = await started.promise
   const template = await webhookOn(cluster)

@@ -25,7 +25,17 @@ export type Action =
 /** Each connection has one channel per queue. */
 export type Operation = Action & { readonly connection: number; readonly queue: string }
 
-export const FEATURES = ['durable', 'temporary', 'routing', 'dead-letters', 'ttl', 'max-length', 'single-active', 'transactions'] as const
+export const FEATURES = [
+  'durable',
+  'temporary',
+  'routing',
+  'dead-letters',
+  'ttl',
+  'max-length',
+  'single-active',
+  'transactions',
+  'priorities',
+] as const
 export type Feature = (typeof FEATURES)[number]
 
 export const SHORT_TTL_MS = 20
@@ -56,6 +66,8 @@ const INVALID_ARGUMENTS: readonly Table[] = [
   { 'x-expires': 0 },
   { 'x-overflow': 'other' },
   { 'x-dead-letter-routing-key': 'a' },
+  { 'x-max-priority': 256 },
+  { 'x-max-priority': 2, 'x-queue-type': 'quorum' },
 ]
 
 export function sequenceOf(seed: number, allowed: readonly Feature[]): Operation[] {
@@ -143,6 +155,7 @@ class Generator {
       ...(this.#has('ttl') && { 'x-message-ttl': SHORT_TTL_MS }),
       ...(this.#has('max-length') &&
         !this.#has('ttl') && { 'x-max-length': this.#pick([1, 3]), 'x-overflow': this.#pick(['drop-head', 'reject-publish']) }),
+      ...(this.#has('priorities') && { 'x-max-priority': this.#pick([0, 2, 5, 5]) }),
       ...(this.#has('single-active') && { 'x-single-active-consumer': true }),
     }
     const exclusive = !durable && this.#maybe(0.4)
@@ -180,12 +193,20 @@ class Generator {
     const isRouted = this.#maybe(this.#has('routing') ? 0.8 : 0.02)
     const copies = isRouted && this.#maybe(0.1) && { [this.#pick(['CC', 'BCC'])]: [this.#pick(KEYS)] }
     const expiration = this.#has('ttl') && this.#maybe(0.2) && { expiration: this.#pick(['3600000', '3600000', '-1', 'soon']) }
+    const priority = this.#has('priorities') && { priority: this.#pick([0, 1, 2, 4, 9]) }
     return {
       op: 'publish',
       exchange: isRouted ? this.#pick(EXCHANGES) : '',
       key: isRouted ? this.#pick(KEYS) : queue,
       count: this.#pick([1, 1, 3]),
-      options: { mandatory: this.#maybe(0.5), headers: this.#pick(HEADERS), ...this.#pick(PROPERTIES), ...copies, ...expiration },
+      options: {
+        mandatory: this.#maybe(0.5),
+        headers: this.#pick(HEADERS),
+        ...this.#pick(PROPERTIES),
+        ...copies,
+        ...expiration,
+        ...priority,
+      },
     }
   }
 

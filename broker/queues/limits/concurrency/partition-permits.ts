@@ -110,12 +110,13 @@ class PartitionPermits {
    * Returns the permits that a round has freed, and requests those that its workers still need. Resolves with `QueueStatus.permitWaitMs`.
    * Rejects with a permanent error of the pool, but only if the round has nothing else to report.
    */
-  async afterRound(state: QueueState, request: RoundRequest, results: readonly WorkerResult[]): Promise<number | undefined> {
+  async afterRound(state: QueueState, request: RoundRequest, results: readonly WorkerResult[], nowMs: number): Promise<number | undefined> {
     const { calls, policy, concurrency: limit = 0 } = request
     const startedCount = results.reduce((sum, { leased }) => sum + leased.length, 0)
     const requestedCount = calls.reduce((sum, { wanted }) => sum + wanted.max, 0)
     const wantedCount = state.available(
       Math.min(limit, Math.min(requestedCount, policy?.startsMax ?? requestedCount) - startedCount),
+      nowMs,
     ).length
     if (this.#exchange === undefined && this.#needsExchange(limit, state.counts.leased, wantedCount)) {
       const exchange = this.#start(limit, wantedCount)

@@ -5,7 +5,7 @@ import type { PeekJobsRequest, WorkRequest, WorkResponse } from '../../../../pro
 import type { Broker } from '../../../broker.ts'
 import { ReadLease } from '../../../limits/read-memory.ts'
 import { ResponseShare } from '../../../limits/response-memory.ts'
-import { peekJobs } from '../../../queues/operations/describe-queues.ts'
+import { peekJobs } from '../../../queues/operations/peek-jobs.ts'
 import { memoryOfJobs } from '../../../queues/operations/job-search.ts'
 import { work } from '../../../queues/operations/queues.ts'
 import { decodeWorkRequest, encodePeekedJobs, encodeWorkResponse } from '../../../queues/operations/work-codec.ts'

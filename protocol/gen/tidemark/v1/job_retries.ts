@@ -94,7 +94,7 @@ export interface DelayedJobRequest {
   token: string;
   /** Write the record to its topic now, and respond after that. */
   delivers: boolean;
-  /** Find the job only if it has a deduplication value, which needs no scan. Requires feature level 9, like the next field. */
+  /** Find the job only if it has a deduplication value or a custom id, which needs no scan. Requires feature level 9, like the next field. */
   needsDedupe?:
     | boolean
     | undefined;
@@ -167,6 +167,42 @@ export interface ClaimHolder {
   partition: number;
   offset: number;
   tokenHash: number;
+}
+
+/** A request about the custom ids of a queue. Each field of bytes has claims in the format of QueueClaimsValue. */
+export interface ChangeIdsRequest {
+  group: string;
+  topic: string;
+  topicId: string;
+  /** Returns the holders of these ids. */
+  lookups: Buffer;
+  /** Stores those of the lookups as announcements whose ids have no holder. */
+  announces: boolean;
+  /** Stores these announcements. */
+  added: Buffer;
+  /** Removes the claims with these tokens, and the announcements too unless the request stores some. */
+  removed: Buffer;
+  /** Keeps one job from claiming its id. */
+  waived: Buffer;
+}
+
+/** The jobs that had the ids before the request. */
+export interface ChangeIdsResponse {
+  holders: IdHolder[];
+}
+
+/** A job that has claimed or announced a custom id. */
+export interface IdHolder {
+  /** The position of the id in `lookups`. */
+  index: number;
+  partition: number;
+  token: string;
+  /** Absent for an announcement. */
+  offset?:
+    | number
+    | undefined;
+  /** The epoch of the leader that made the claim. */
+  leaderEpoch: number;
 }
 
 function createBaseFailedJobs(): FailedJobs {
@@ -1564,6 +1600,274 @@ export const ClaimHolder: MessageFns<ClaimHolder> = {
             }
 
             message.tokenHash = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseChangeIdsRequest(): ChangeIdsRequest {
+  return {
+    group: "",
+    topic: "",
+    topicId: "",
+    lookups: Buffer.alloc(0),
+    announces: false,
+    added: Buffer.alloc(0),
+    removed: Buffer.alloc(0),
+    waived: Buffer.alloc(0),
+  };
+}
+
+export const ChangeIdsRequest: MessageFns<ChangeIdsRequest> = {
+  encode(message: ChangeIdsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.topic !== "") {
+      writer.uint32(18).string(message.topic);
+    }
+    if (message.topicId !== "") {
+      writer.uint32(26).string(message.topicId);
+    }
+    if (message.lookups.length !== 0) {
+      writer.uint32(34).bytes(message.lookups);
+    }
+    if (message.announces !== false) {
+      writer.uint32(40).bool(message.announces);
+    }
+    if (message.added.length !== 0) {
+      writer.uint32(50).bytes(message.added);
+    }
+    if (message.removed.length !== 0) {
+      writer.uint32(58).bytes(message.removed);
+    }
+    if (message.waived.length !== 0) {
+      writer.uint32(66).bytes(message.waived);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ChangeIdsRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseChangeIdsRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.lookups = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.announces = reader.bool();
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.added = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.removed = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.waived = Buffer.from(reader.bytes());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseChangeIdsResponse(): ChangeIdsResponse {
+  return { holders: [] };
+}
+
+export const ChangeIdsResponse: MessageFns<ChangeIdsResponse> = {
+  encode(message: ChangeIdsResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.holders) {
+      IdHolder.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ChangeIdsResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseChangeIdsResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.holders.push(IdHolder.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseIdHolder(): IdHolder {
+  return { index: 0, partition: 0, token: "", offset: undefined, leaderEpoch: 0 };
+}
+
+export const IdHolder: MessageFns<IdHolder> = {
+  encode(message: IdHolder, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.index !== 0) {
+      writer.uint32(8).uint32(message.index);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(16).int32(message.partition);
+    }
+    if (message.token !== "") {
+      writer.uint32(26).string(message.token);
+    }
+    if (message.offset !== undefined) {
+      writer.uint32(32).uint64(message.offset);
+    }
+    if (message.leaderEpoch !== 0) {
+      writer.uint32(40).uint32(message.leaderEpoch);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): IdHolder {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseIdHolder();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.index = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.token = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.leaderEpoch = reader.uint32();
             continue;
           }
         }

@@ -59,7 +59,7 @@ export interface DescribeJobsRequest {
   maxWaitMs: number;
   /** Omit the jobs that have not finished. With `omits_results`, duplicates are still returned. */
   finishedOnly: boolean;
-  /** Further jobs of this group, topic and partition. */
+  /** Further jobs of this group, topic and partition. A custom id must be the only job of its request, and `partition` is then ignored. */
   byId:
     | JobIds
     | undefined;
@@ -155,7 +155,7 @@ export interface JobStatus {
   warning?:
     | string
     | undefined;
-  /** Set if the job was requested by its id. */
+  /** Set if the job was requested by its id. For a custom id, it is the generated id for which that stands. */
   id?:
     | string
     | undefined;
@@ -238,9 +238,39 @@ export interface PrepareJobsResponse {
   /** The time from which delays count, in milliseconds since 1970. */
   nowMs: number;
   refused: RefusedDependency[];
-  /** The dependencies that are still delayed records. A job that depends on one should be due after it. */
+  /** Always empty. */
   delayed: string[];
   partitionCount: number;
+  /** The generated ids that the jobs must list instead of custom ones. */
+  generatedIds: { [key: string]: string };
+  /** Set by a test node: how far its clock has been advanced. */
+  advancedMs?: number | undefined;
+}
+
+export interface PrepareJobsResponse_GeneratedIdsEntry {
+  key: string;
+  value: string;
+}
+
+/** Jobs with custom ids that are about to be written. */
+export interface ReserveJobIdsRequest {
+  group: string;
+  topic: string;
+  /** At most 10,000. */
+  jobs: ReservedJobId[];
+}
+
+/** The custom id of a job, and the parts of its generated one. */
+export interface ReservedJobId {
+  id: string;
+  token: string;
+  partition: number;
+}
+
+/** The jobs that must not be written. */
+export interface ReserveJobIdsResponse {
+  /** Indexes into the request's `jobs`. */
+  taken: number[];
 }
 
 /** A job that cannot be a dependency. */
@@ -1408,7 +1438,7 @@ export const PrepareJobsRequest: MessageFns<PrepareJobsRequest> = {
 };
 
 function createBasePrepareJobsResponse(): PrepareJobsResponse {
-  return { nowMs: 0, refused: [], delayed: [], partitionCount: 0 };
+  return { nowMs: 0, refused: [], delayed: [], partitionCount: 0, generatedIds: {}, advancedMs: undefined };
 }
 
 export const PrepareJobsResponse: MessageFns<PrepareJobsResponse> = {
@@ -1424,6 +1454,12 @@ export const PrepareJobsResponse: MessageFns<PrepareJobsResponse> = {
     }
     if (message.partitionCount !== 0) {
       writer.uint32(32).uint32(message.partitionCount);
+    }
+    globalThis.Object.entries(message.generatedIds).forEach(([key, value]: [string, string]) => {
+      PrepareJobsResponse_GeneratedIdsEntry.encode({ key: key as any, value }, writer.uint32(42).fork()).join();
+    });
+    if (message.advancedMs !== undefined) {
+      writer.uint32(48).uint64(message.advancedMs);
     }
     return writer;
   },
@@ -1472,6 +1508,278 @@ export const PrepareJobsResponse: MessageFns<PrepareJobsResponse> = {
 
             message.partitionCount = reader.uint32();
             continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            const entry5 = PrepareJobsResponse_GeneratedIdsEntry.decode(reader, reader.uint32());
+            if (entry5.value !== undefined) {
+              message.generatedIds[entry5.key] = entry5.value;
+            }
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.advancedMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBasePrepareJobsResponse_GeneratedIdsEntry(): PrepareJobsResponse_GeneratedIdsEntry {
+  return { key: "", value: "" };
+}
+
+export const PrepareJobsResponse_GeneratedIdsEntry: MessageFns<PrepareJobsResponse_GeneratedIdsEntry> = {
+  encode(message: PrepareJobsResponse_GeneratedIdsEntry, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PrepareJobsResponse_GeneratedIdsEntry {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePrepareJobsResponse_GeneratedIdsEntry();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.key = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.value = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseReserveJobIdsRequest(): ReserveJobIdsRequest {
+  return { group: "", topic: "", jobs: [] };
+}
+
+export const ReserveJobIdsRequest: MessageFns<ReserveJobIdsRequest> = {
+  encode(message: ReserveJobIdsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.topic !== "") {
+      writer.uint32(18).string(message.topic);
+    }
+    for (const v of message.jobs) {
+      ReservedJobId.encode(v!, writer.uint32(26).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ReserveJobIdsRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseReserveJobIdsRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.jobs.push(ReservedJobId.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseReservedJobId(): ReservedJobId {
+  return { id: "", token: "", partition: 0 };
+}
+
+export const ReservedJobId: MessageFns<ReservedJobId> = {
+  encode(message: ReservedJobId, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.token !== "") {
+      writer.uint32(18).string(message.token);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(24).uint32(message.partition);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ReservedJobId {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseReservedJobId();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.token = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.partition = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseReserveJobIdsResponse(): ReserveJobIdsResponse {
+  return { taken: [] };
+}
+
+export const ReserveJobIdsResponse: MessageFns<ReserveJobIdsResponse> = {
+  encode(message: ReserveJobIdsResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.taken.length !== 0) {
+      writer.uint32(10).fork();
+      for (const v of message.taken) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ReserveJobIdsResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseReserveJobIdsResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag === 8) {
+              message.taken.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 10) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.taken.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {
@@ -1597,6 +1905,17 @@ export const JobsService = {
     responseSerialize: (value: PrepareJobsResponse): Buffer => Buffer.from(PrepareJobsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): PrepareJobsResponse => PrepareJobsResponse.decode(value),
   },
+  /** Before the records of jobs with custom ids are written, makes those ids findable, and returns the ones that other jobs have. */
+  reserveJobIds: {
+    path: "/tidemark.v1.Jobs/ReserveJobIds" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ReserveJobIdsRequest): Buffer => Buffer.from(ReserveJobIdsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ReserveJobIdsRequest => ReserveJobIdsRequest.decode(value),
+    responseSerialize: (value: ReserveJobIdsResponse): Buffer =>
+      Buffer.from(ReserveJobIdsResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ReserveJobIdsResponse => ReserveJobIdsResponse.decode(value),
+  },
 } as const;
 
 export interface JobsServer extends UntypedServiceImplementation {
@@ -1610,6 +1929,8 @@ export interface JobsServer extends UntypedServiceImplementation {
   runJobNow: handleUnaryCall<RerunJobRequest, RerunJobResponse>;
   /** Before the records of jobs are written, creates their queue, checks their dependencies, and keeps the results of those for them. */
   prepareJobs: handleUnaryCall<PrepareJobsRequest, PrepareJobsResponse>;
+  /** Before the records of jobs with custom ids are written, makes those ids findable, and returns the ones that other jobs have. */
+  reserveJobIds: handleUnaryCall<ReserveJobIdsRequest, ReserveJobIdsResponse>;
 }
 
 function longToNumber(int64: { toString(): string }): number {

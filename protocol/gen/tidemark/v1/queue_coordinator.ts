@@ -5,6 +5,8 @@
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
 import {
+  ChangeIdsRequest,
+  ChangeIdsResponse,
   DelayedJobRequest,
   DelayedJobResponse,
   EndBackoffRequest,
@@ -18,7 +20,7 @@ import {
   RetryRefusals,
 } from "./job_retries.ts";
 import { OffsetGaps } from "./log.ts";
-import { QueueAdvanceLease, QueueHold, QueueTotals, RankedQueue } from "./queue_records.ts";
+import { QueueAdvanceLease, QueueHold, QueueKeyBacklog, QueueTotals, RankedQueue } from "./queue_records.ts";
 import { JobOrder, QueueFilter, QueueWarning, Retirement, Settlement } from "./queues.ts";
 
 export const protobufPackage = "tidemark.v1";
@@ -95,7 +97,21 @@ export interface DecideJobsRequest {
     | AdvanceLeaseCall
     | undefined;
   /** The gaps in the leader's log, which the metadata may lack. */
-  gaps?: OffsetGaps | undefined;
+  gaps?:
+    | OffsetGaps
+    | undefined;
+  /** Present if unread records have priorities. Needs feature level 9. */
+  urgent?: UrgentJobs | undefined;
+}
+
+/** Jobs that the leader has read ahead of the queue's position, because of their priority. */
+export interface UrgentJobs {
+  /** Its range is not used. */
+  jobs:
+    | RescannedRange
+    | undefined;
+  /** The highest priority that the other unread records may have. Jobs of a lower one are not leased. */
+  priorityMin: number;
 }
 
 /** The partition leader's part of a round that concerns advance leases. */
@@ -134,6 +150,7 @@ export interface ScannedOptions {
   /** If set, the job is dead-lettered with this reason. */
   problem?: string | undefined;
   duplicateOf: FirstJob | undefined;
+  priority?: number | undefined;
 }
 
 /** The first job with a deduplication id. */
@@ -153,7 +170,11 @@ export interface ClaimIdsRequest {
   /** In the format of QueueClaimsValue, sorted by offset. */
   claims: Buffer;
   /** First forget the partition's claims of earlier leader epochs from this offset on, because their records may be lost. */
-  forgetFrom?: number | undefined;
+  forgetFrom?:
+    | number
+    | undefined;
+  /** The claims are for custom ids. Needs feature level 9. */
+  hasCustomIds?: boolean | undefined;
 }
 
 /** The duplicates among the records. */
@@ -209,7 +230,12 @@ export interface RoundPolicy {
     | number
     | undefined;
   /** The number of jobs that the rate limit allows to lease. Absent: no limit. */
-  startsMax?: number | undefined;
+  startsMax?:
+    | number
+    | undefined;
+  /** See JobPolicy. */
+  isFair?: boolean | undefined;
+  keyIntervalMs?: number | undefined;
 }
 
 /**
@@ -301,7 +327,23 @@ export interface DecideJobsResponse {
     | boolean
     | undefined;
   /** The `end_offset` of the advance lease. */
-  advanceLeaseEnd?: number | undefined;
+  advanceLeaseEnd?:
+    | number
+    | undefined;
+  /** True if keys take turns. The leader must then report the key hash of every record, and read to the end of the log. */
+  takesTurns?:
+    | boolean
+    | undefined;
+  /** The priority of the next available job. */
+  nextPriority?:
+    | number
+    | undefined;
+  /** See QueueProgressValue. */
+  aheadOffset?:
+    | number
+    | undefined;
+  /** True if the queue has taken in all jobs of the request that have a priority. */
+  hasAdmittedUrgent?: boolean | undefined;
 }
 
 /** The result for one worker. */
@@ -407,8 +449,12 @@ export interface QueueSummary {
   blocked?:
     | number
     | undefined;
-  /** The number of records from `next_offset` on that are already finished. */
-  finishedAhead?: number | undefined;
+  /** The number of records from `next_offset` on that are already finished, or are counted as unfinished jobs. */
+  finishedAhead?:
+    | number
+    | undefined;
+  /** See QueueResultsValue. */
+  expiredUpTo?: number | undefined;
 }
 
 /** The queue to peek at. */
@@ -419,7 +465,11 @@ export interface PeekQueueStateRequest {
   maxJobs: number;
   /** See PeekJobsRequest. */
   fromOffset?: number | undefined;
-  state?: string | undefined;
+  state?:
+    | string
+    | undefined;
+  /** Where the log has unread jobs, also list the finished jobs and those in other states, as `skipped`. */
+  listsSkipped?: boolean | undefined;
 }
 
 /** Unfinished jobs, oldest first. */
@@ -434,7 +484,11 @@ export interface PeekQueueStateResponse {
     | number
     | undefined;
   /** See QueueProgressValue. */
-  retryCount?: number | undefined;
+  retryCount?:
+    | number
+    | undefined;
+  /** Set with `lists_skipped`. */
+  backlogs: QueueKeyBacklog[];
 }
 
 /** An unfinished job. */
@@ -666,6 +720,7 @@ function createBaseDecideJobsRequest(): DecideJobsRequest {
     endOffset: undefined,
     advance: undefined,
     gaps: undefined,
+    urgent: undefined,
   };
 }
 
@@ -770,6 +825,9 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
     }
     if (message.gaps !== undefined) {
       OffsetGaps.encode(message.gaps, writer.uint32(282).fork()).join();
+    }
+    if (message.urgent !== undefined) {
+      UrgentJobs.encode(message.urgent, writer.uint32(290).fork()).join();
     }
     return writer;
   },
@@ -1051,6 +1109,71 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
             message.gaps = OffsetGaps.decode(reader, reader.uint32());
             continue;
           }
+          case 36: {
+            if (tag !== 290) {
+              break;
+            }
+
+            message.urgent = UrgentJobs.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseUrgentJobs(): UrgentJobs {
+  return { jobs: undefined, priorityMin: 0 };
+}
+
+export const UrgentJobs: MessageFns<UrgentJobs> = {
+  encode(message: UrgentJobs, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.jobs !== undefined) {
+      RescannedRange.encode(message.jobs, writer.uint32(10).fork()).join();
+    }
+    if (message.priorityMin !== 0) {
+      writer.uint32(16).uint32(message.priorityMin);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): UrgentJobs {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseUrgentJobs();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.jobs = RescannedRange.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.priorityMin = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1234,6 +1357,7 @@ function createBaseScannedOptions(): ScannedOptions {
     hasDependencies: false,
     problem: undefined,
     duplicateOf: undefined,
+    priority: undefined,
   };
 }
 
@@ -1259,6 +1383,9 @@ export const ScannedOptions: MessageFns<ScannedOptions> = {
     }
     if (message.duplicateOf !== undefined) {
       FirstJob.encode(message.duplicateOf, writer.uint32(58).fork()).join();
+    }
+    if (message.priority !== undefined) {
+      writer.uint32(64).uint32(message.priority);
     }
     return writer;
   },
@@ -1330,6 +1457,14 @@ export const ScannedOptions: MessageFns<ScannedOptions> = {
             }
 
             message.duplicateOf = FirstJob.decode(reader, reader.uint32());
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.priority = reader.uint32();
             continue;
           }
         }
@@ -1422,6 +1557,7 @@ function createBaseClaimIdsRequest(): ClaimIdsRequest {
     leaderEpoch: 0,
     claims: Buffer.alloc(0),
     forgetFrom: undefined,
+    hasCustomIds: undefined,
   };
 }
 
@@ -1447,6 +1583,9 @@ export const ClaimIdsRequest: MessageFns<ClaimIdsRequest> = {
     }
     if (message.forgetFrom !== undefined) {
       writer.uint32(56).uint64(message.forgetFrom);
+    }
+    if (message.hasCustomIds !== undefined) {
+      writer.uint32(64).bool(message.hasCustomIds);
     }
     return writer;
   },
@@ -1518,6 +1657,14 @@ export const ClaimIdsRequest: MessageFns<ClaimIdsRequest> = {
             }
 
             message.forgetFrom = longToNumber(reader.uint64());
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.hasCustomIds = reader.bool();
             continue;
           }
         }
@@ -1909,7 +2056,14 @@ export const HoldResultsResponse: MessageFns<HoldResultsResponse> = {
 };
 
 function createBaseRoundPolicy(): RoundPolicy {
-  return { order: 0, perKey: 0, scanTarget: undefined, startsMax: undefined };
+  return {
+    order: 0,
+    perKey: 0,
+    scanTarget: undefined,
+    startsMax: undefined,
+    isFair: undefined,
+    keyIntervalMs: undefined,
+  };
 }
 
 export const RoundPolicy: MessageFns<RoundPolicy> = {
@@ -1925,6 +2079,12 @@ export const RoundPolicy: MessageFns<RoundPolicy> = {
     }
     if (message.startsMax !== undefined) {
       writer.uint32(32).uint32(message.startsMax);
+    }
+    if (message.isFair !== undefined) {
+      writer.uint32(40).bool(message.isFair);
+    }
+    if (message.keyIntervalMs !== undefined) {
+      writer.uint32(49).double(message.keyIntervalMs);
     }
     return writer;
   },
@@ -1972,6 +2132,22 @@ export const RoundPolicy: MessageFns<RoundPolicy> = {
             }
 
             message.startsMax = reader.uint32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.isFair = reader.bool();
+            continue;
+          }
+          case 6: {
+            if (tag !== 49) {
+              break;
+            }
+
+            message.keyIntervalMs = reader.double();
             continue;
           }
         }
@@ -2315,6 +2491,10 @@ function createBaseDecideJobsResponse(): DecideJobsResponse {
     advanceLeaseId: undefined,
     isDeferred: undefined,
     advanceLeaseEnd: undefined,
+    takesTurns: undefined,
+    nextPriority: undefined,
+    aheadOffset: undefined,
+    hasAdmittedUrgent: undefined,
   };
 }
 
@@ -2367,6 +2547,18 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
     }
     if (message.advanceLeaseEnd !== undefined) {
       writer.uint32(128).uint64(message.advanceLeaseEnd);
+    }
+    if (message.takesTurns !== undefined) {
+      writer.uint32(136).bool(message.takesTurns);
+    }
+    if (message.nextPriority !== undefined) {
+      writer.uint32(144).uint32(message.nextPriority);
+    }
+    if (message.aheadOffset !== undefined) {
+      writer.uint32(152).uint64(message.aheadOffset);
+    }
+    if (message.hasAdmittedUrgent !== undefined) {
+      writer.uint32(160).bool(message.hasAdmittedUrgent);
     }
     return writer;
   },
@@ -2510,6 +2702,38 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
             }
 
             message.advanceLeaseEnd = longToNumber(reader.uint64());
+            continue;
+          }
+          case 17: {
+            if (tag !== 136) {
+              break;
+            }
+
+            message.takesTurns = reader.bool();
+            continue;
+          }
+          case 18: {
+            if (tag !== 144) {
+              break;
+            }
+
+            message.nextPriority = reader.uint32();
+            continue;
+          }
+          case 19: {
+            if (tag !== 152) {
+              break;
+            }
+
+            message.aheadOffset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 20: {
+            if (tag !== 160) {
+              break;
+            }
+
+            message.hasAdmittedUrgent = reader.bool();
             continue;
           }
         }
@@ -3085,6 +3309,7 @@ function createBaseQueueSummary(): QueueSummary {
     hasBacklogs: undefined,
     blocked: undefined,
     finishedAhead: undefined,
+    expiredUpTo: undefined,
   };
 }
 
@@ -3143,6 +3368,9 @@ export const QueueSummary: MessageFns<QueueSummary> = {
     }
     if (message.finishedAhead !== undefined) {
       writer.uint32(320).uint64(message.finishedAhead);
+    }
+    if (message.expiredUpTo !== undefined) {
+      writer.uint32(328).uint64(message.expiredUpTo);
     }
     return writer;
   },
@@ -3304,6 +3532,14 @@ export const QueueSummary: MessageFns<QueueSummary> = {
             message.finishedAhead = longToNumber(reader.uint64());
             continue;
           }
+          case 41: {
+            if (tag !== 328) {
+              break;
+            }
+
+            message.expiredUpTo = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3318,7 +3554,15 @@ export const QueueSummary: MessageFns<QueueSummary> = {
 };
 
 function createBasePeekQueueStateRequest(): PeekQueueStateRequest {
-  return { group: "", topicId: "", partition: 0, maxJobs: 0, fromOffset: undefined, state: undefined };
+  return {
+    group: "",
+    topicId: "",
+    partition: 0,
+    maxJobs: 0,
+    fromOffset: undefined,
+    state: undefined,
+    listsSkipped: undefined,
+  };
 }
 
 export const PeekQueueStateRequest: MessageFns<PeekQueueStateRequest> = {
@@ -3340,6 +3584,9 @@ export const PeekQueueStateRequest: MessageFns<PeekQueueStateRequest> = {
     }
     if (message.state !== undefined) {
       writer.uint32(50).string(message.state);
+    }
+    if (message.listsSkipped !== undefined) {
+      writer.uint32(56).bool(message.listsSkipped);
     }
     return writer;
   },
@@ -3405,6 +3652,14 @@ export const PeekQueueStateRequest: MessageFns<PeekQueueStateRequest> = {
             message.state = reader.string();
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.listsSkipped = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3419,7 +3674,7 @@ export const PeekQueueStateRequest: MessageFns<PeekQueueStateRequest> = {
 };
 
 function createBasePeekQueueStateResponse(): PeekQueueStateResponse {
-  return { jobs: [], nextOffset: undefined, initialPartitionCount: undefined, retryCount: undefined };
+  return { jobs: [], nextOffset: undefined, initialPartitionCount: undefined, retryCount: undefined, backlogs: [] };
 }
 
 export const PeekQueueStateResponse: MessageFns<PeekQueueStateResponse> = {
@@ -3435,6 +3690,9 @@ export const PeekQueueStateResponse: MessageFns<PeekQueueStateResponse> = {
     }
     if (message.retryCount !== undefined) {
       writer.uint32(32).uint64(message.retryCount);
+    }
+    for (const v of message.backlogs) {
+      QueueKeyBacklog.encode(v!, writer.uint32(42).fork()).join();
     }
     return writer;
   },
@@ -3482,6 +3740,14 @@ export const PeekQueueStateResponse: MessageFns<PeekQueueStateResponse> = {
             }
 
             message.retryCount = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.backlogs.push(QueueKeyBacklog.decode(reader, reader.uint32()));
             continue;
           }
         }
@@ -5043,6 +5309,16 @@ export const QueueCoordinatorService = {
     responseSerialize: (value: FreeIdsResponse): Buffer => Buffer.from(FreeIdsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): FreeIdsResponse => FreeIdsResponse.decode(value),
   },
+  /** Looks up, announces and frees the custom ids of jobs. */
+  changeIds: {
+    path: "/tidemark.v1.QueueCoordinator/ChangeIds" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ChangeIdsRequest): Buffer => Buffer.from(ChangeIdsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ChangeIdsRequest => ChangeIdsRequest.decode(value),
+    responseSerialize: (value: ChangeIdsResponse): Buffer => Buffer.from(ChangeIdsResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ChangeIdsResponse => ChangeIdsResponse.decode(value),
+  },
   /** Makes failed jobs wait for a worker again. */
   reviveJobs: {
     path: "/tidemark.v1.QueueCoordinator/ReviveJobs" as const,
@@ -5134,6 +5410,8 @@ export interface QueueCoordinatorServer extends UntypedServiceImplementation {
   holdResults: handleUnaryCall<HoldResultsRequest, HoldResultsResponse>;
   /** Frees the deduplication values of cancelled or purged jobs. */
   freeIds: handleUnaryCall<FreeIdsRequest, FreeIdsResponse>;
+  /** Looks up, announces and frees the custom ids of jobs. */
+  changeIds: handleUnaryCall<ChangeIdsRequest, ChangeIdsResponse>;
   /** Makes failed jobs wait for a worker again. */
   reviveJobs: handleUnaryCall<FailedJobs, RetryRefusals>;
   /** Makes the ids of failed jobs stand for their redriven copies. */

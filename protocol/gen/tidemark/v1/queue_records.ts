@@ -90,6 +90,13 @@ export interface QueueRecordKey {
     | //
     /** Marks the record whose value is the QueueFailureCause of the job at this offset. Needs feature level 8. */
     { $case: "cause"; value: number }
+    | //
+    /** Marks the record whose value is the QueueKeyHold of the key with this hash. Needs feature level 9. */
+    { $case: "keyHold"; value: number }
+    | //
+    /** Like `claims`, for the jobs that have claimed a custom id, and for those that have announced one. Need feature level 9. */
+    { $case: "idClaims"; value: number }
+    | { $case: "announcedIds"; value: number }
     | undefined;
 }
 
@@ -169,7 +176,26 @@ export interface QueueProgressValue {
     | QueuePendingLetters
     | undefined;
   /** Present until the partition leader has reported whether it has used the lease. Earlier versions ignore it. */
-  advanceLease?: QueueAdvanceLease | undefined;
+  advanceLease?:
+    | QueueAdvanceLease
+    | undefined;
+  /** How often an operator has ended the pauses of all keys. */
+  resumeCount?:
+    | number
+    | undefined;
+  /** The offset after the last job that was taken in ahead of `next_offset` because of its priority. Needs feature level 9. */
+  aheadOffset?: number | undefined;
+}
+
+/** Until when a key may start no jobs. The times are in milliseconds since 1970. */
+export interface QueueKeyHold {
+  /** Limits the hold if the clock of a later coordinator is behind. */
+  writtenMs: number;
+  /** The end of the time that the key's starts have used up under its rate. */
+  nextStartMs: number;
+  pausedUntilMs: number;
+  /** The pause applies only while the queue has this `resume_count`. */
+  resumeCount: number;
 }
 
 /** A lease on the next offsets of a queue that has no waiting job, granted to a waiting worker before their records exist. */
@@ -209,6 +235,12 @@ export interface QueueKeying {
   isLatest: boolean;
   /** If above 0, keys do not order the jobs, and at most this many jobs of a key are leased. */
   perKey: number;
+  /** Keys take turns even without `per_key`. */
+  isFair?:
+    | boolean
+    | undefined;
+  /** The time between the starts of a key's jobs. Absent: no limit. */
+  keyIntervalMs?: number | undefined;
 }
 
 /** The progress of reading the records of tracked jobs again, to add their keys. */
@@ -297,6 +329,8 @@ export interface QueueKeyBacklog {
   count: number;
   /** True if the log start offset has advanced past `offset`, so `count` may include jobs whose records were deleted. */
   isTrimmed: boolean;
+  /** The priority of the job that started the backlog. */
+  priority?: number | undefined;
 }
 
 /** The result of one round: a batch of worker requests that share one commit. */
@@ -384,7 +418,7 @@ export interface QueueBlockStack {
   offsets: number[];
 }
 
-/** Parallel lists with one entry for each job of a block that has an id, an expiry time or dependencies. A list of zeros is omitted. */
+/** Parallel lists with one entry for each job of a block that has an id, a priority, an expiry time or dependencies. A list of zeros is omitted. */
 export interface QueueBlockOptions {
   /** Relative to the start of the block. */
   offsets: number[];
@@ -396,6 +430,8 @@ export interface QueueBlockOptions {
   blockedSinceMs: number[];
   /** For a job that was retried after it had failed, the number of its first new attempt. Otherwise 0. */
   firstAttempts: number[];
+  /** The job's priority, plus 256 if it was taken in ahead of the queue's position or of its key's backlog. */
+  priorities: number[];
 }
 
 /** Parallel lists with one entry for each job of a block that can supersede others or be superseded. */
@@ -522,7 +558,8 @@ export interface QueueClaimsValue {
   claimedMs: number;
   /**
    * 36 bytes for each record: the first 16 bytes of the id's SHA-256 hash, its offset and timestamp as doubles, and the 32-bit murmur2
-   * hash of its token. Numbers are little-endian.
+   * hash of its token. Numbers are little-endian. For a custom id, the last two are the time in its token, plus 0.5 if the job is delayed,
+   * and the token's random number. An announcement has the job's partition instead of its offset.
    */
   claims: Buffer;
 }
@@ -599,6 +636,15 @@ export const QueueRecordKey: MessageFns<QueueRecordKey> = {
         break;
       case "cause":
         writer.uint32(264).uint64(message.subject.value);
+        break;
+      case "keyHold":
+        writer.uint32(272).uint32(message.subject.value);
+        break;
+      case "idClaims":
+        writer.uint32(280).uint32(message.subject.value);
+        break;
+      case "announcedIds":
+        writer.uint32(288).uint32(message.subject.value);
         break;
     }
     return writer;
@@ -713,6 +759,30 @@ export const QueueRecordKey: MessageFns<QueueRecordKey> = {
             message.subject = { $case: "cause", value: longToNumber(reader.uint64()) };
             continue;
           }
+          case 34: {
+            if (tag !== 272) {
+              break;
+            }
+
+            message.subject = { $case: "keyHold", value: reader.uint32() };
+            continue;
+          }
+          case 35: {
+            if (tag !== 280) {
+              break;
+            }
+
+            message.subject = { $case: "idClaims", value: reader.uint32() };
+            continue;
+          }
+          case 36: {
+            if (tag !== 288) {
+              break;
+            }
+
+            message.subject = { $case: "announcedIds", value: reader.uint32() };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -748,6 +818,8 @@ function createBaseQueueProgressValue(): QueueProgressValue {
     review: undefined,
     pendingLetters: undefined,
     advanceLease: undefined,
+    resumeCount: undefined,
+    aheadOffset: undefined,
   };
 }
 
@@ -812,6 +884,12 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
     }
     if (message.advanceLease !== undefined) {
       QueueAdvanceLease.encode(message.advanceLease, writer.uint32(266).fork()).join();
+    }
+    if (message.resumeCount !== undefined) {
+      writer.uint32(272).uint32(message.resumeCount);
+    }
+    if (message.aheadOffset !== undefined) {
+      writer.uint32(280).uint64(message.aheadOffset);
     }
     return writer;
   },
@@ -987,6 +1065,101 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
             }
 
             message.advanceLease = QueueAdvanceLease.decode(reader, reader.uint32());
+            continue;
+          }
+          case 34: {
+            if (tag !== 272) {
+              break;
+            }
+
+            message.resumeCount = reader.uint32();
+            continue;
+          }
+          case 35: {
+            if (tag !== 280) {
+              break;
+            }
+
+            message.aheadOffset = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseQueueKeyHold(): QueueKeyHold {
+  return { writtenMs: 0, nextStartMs: 0, pausedUntilMs: 0, resumeCount: 0 };
+}
+
+export const QueueKeyHold: MessageFns<QueueKeyHold> = {
+  encode(message: QueueKeyHold, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.writtenMs !== 0) {
+      writer.uint32(9).double(message.writtenMs);
+    }
+    if (message.nextStartMs !== 0) {
+      writer.uint32(17).double(message.nextStartMs);
+    }
+    if (message.pausedUntilMs !== 0) {
+      writer.uint32(25).double(message.pausedUntilMs);
+    }
+    if (message.resumeCount !== 0) {
+      writer.uint32(32).uint32(message.resumeCount);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueKeyHold {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueKeyHold();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 9) {
+              break;
+            }
+
+            message.writtenMs = reader.double();
+            continue;
+          }
+          case 2: {
+            if (tag !== 17) {
+              break;
+            }
+
+            message.nextStartMs = reader.double();
+            continue;
+          }
+          case 3: {
+            if (tag !== 25) {
+              break;
+            }
+
+            message.pausedUntilMs = reader.double();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.resumeCount = reader.uint32();
             continue;
           }
         }
@@ -1276,7 +1449,7 @@ export const QueueReview: MessageFns<QueueReview> = {
 };
 
 function createBaseQueueKeying(): QueueKeying {
-  return { isLatest: false, perKey: 0 };
+  return { isLatest: false, perKey: 0, isFair: undefined, keyIntervalMs: undefined };
 }
 
 export const QueueKeying: MessageFns<QueueKeying> = {
@@ -1286,6 +1459,12 @@ export const QueueKeying: MessageFns<QueueKeying> = {
     }
     if (message.perKey !== 0) {
       writer.uint32(16).uint32(message.perKey);
+    }
+    if (message.isFair !== undefined) {
+      writer.uint32(24).bool(message.isFair);
+    }
+    if (message.keyIntervalMs !== undefined) {
+      writer.uint32(33).double(message.keyIntervalMs);
     }
     return writer;
   },
@@ -1317,6 +1496,22 @@ export const QueueKeying: MessageFns<QueueKeying> = {
             }
 
             message.perKey = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.isFair = reader.bool();
+            continue;
+          }
+          case 4: {
+            if (tag !== 33) {
+              break;
+            }
+
+            message.keyIntervalMs = reader.double();
             continue;
           }
         }
@@ -1910,7 +2105,7 @@ export const QueueTotals: MessageFns<QueueTotals> = {
 };
 
 function createBaseQueueKeyBacklog(): QueueKeyBacklog {
-  return { key: 0, offset: 0, count: 0, isTrimmed: false };
+  return { key: 0, offset: 0, count: 0, isTrimmed: false, priority: undefined };
 }
 
 export const QueueKeyBacklog: MessageFns<QueueKeyBacklog> = {
@@ -1926,6 +2121,9 @@ export const QueueKeyBacklog: MessageFns<QueueKeyBacklog> = {
     }
     if (message.isTrimmed !== false) {
       writer.uint32(32).bool(message.isTrimmed);
+    }
+    if (message.priority !== undefined) {
+      writer.uint32(40).uint32(message.priority);
     }
     return writer;
   },
@@ -1973,6 +2171,14 @@ export const QueueKeyBacklog: MessageFns<QueueKeyBacklog> = {
             }
 
             message.isTrimmed = reader.bool();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.priority = reader.uint32();
             continue;
           }
         }
@@ -2761,7 +2967,7 @@ export const QueueBlockStack: MessageFns<QueueBlockStack> = {
 };
 
 function createBaseQueueBlockOptions(): QueueBlockOptions {
-  return { offsets: [], tokens: "", expiriesMs: [], blockedSinceMs: [], firstAttempts: [] };
+  return { offsets: [], tokens: "", expiriesMs: [], blockedSinceMs: [], firstAttempts: [], priorities: [] };
 }
 
 export const QueueBlockOptions: MessageFns<QueueBlockOptions> = {
@@ -2793,6 +2999,13 @@ export const QueueBlockOptions: MessageFns<QueueBlockOptions> = {
     if (message.firstAttempts.length !== 0) {
       writer.uint32(42).fork();
       for (const v of message.firstAttempts) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.priorities.length !== 0) {
+      writer.uint32(50).fork();
+      for (const v of message.priorities) {
         writer.uint32(v);
       }
       writer.join();
@@ -2886,6 +3099,24 @@ export const QueueBlockOptions: MessageFns<QueueBlockOptions> = {
               const end2 = reader.uint32() + reader.pos;
               while (reader.pos < end2) {
                 message.firstAttempts.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 6: {
+            if (tag === 48) {
+              message.priorities.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 50) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.priorities.push(reader.uint32());
               }
 
               continue;

@@ -24,6 +24,8 @@ export const JobOrder = {
   FROM_CONCURRENCY_POLICY: 4,
   /** FROM_SHARED_POLICY - Like FROM_POLICY, for a policy with `shared_by`. */
   FROM_SHARED_POLICY: 5,
+  /** FROM_FAIR_POLICY - Like FROM_POLICY, for a policy with `is_fair` or `key_interval_ms`. */
+  FROM_FAIR_POLICY: 6,
 } as const;
 
 export type JobOrder = typeof JobOrder[keyof typeof JobOrder];
@@ -35,6 +37,7 @@ export namespace JobOrder {
   export type FROM_POLICY = typeof JobOrder.FROM_POLICY;
   export type FROM_CONCURRENCY_POLICY = typeof JobOrder.FROM_CONCURRENCY_POLICY;
   export type FROM_SHARED_POLICY = typeof JobOrder.FROM_SHARED_POLICY;
+  export type FROM_FAIR_POLICY = typeof JobOrder.FROM_FAIR_POLICY;
 }
 
 /** How a worker settles a job. */
@@ -58,6 +61,8 @@ export const JobOutcome = {
   PROGRESS: 7,
   /** RATE_LIMITED - Like RETURN, and pause the queue in all partitions for `after_ms`, at most one day. The pause applies even if the lease has ended. */
   RATE_LIMITED: 8,
+  /** KEY_RATE_LIMITED - Like RATE_LIMITED, but pause only the jobs with this job's key. */
+  KEY_RATE_LIMITED: 9,
 } as const;
 
 export type JobOutcome = typeof JobOutcome[keyof typeof JobOutcome];
@@ -72,6 +77,7 @@ export namespace JobOutcome {
   export type DONE_IN_TRANSACTION = typeof JobOutcome.DONE_IN_TRANSACTION;
   export type PROGRESS = typeof JobOutcome.PROGRESS;
   export type RATE_LIMITED = typeof JobOutcome.RATE_LIMITED;
+  export type KEY_RATE_LIMITED = typeof JobOutcome.KEY_RATE_LIMITED;
 }
 
 /** A worker's request for one partition. */
@@ -107,7 +113,7 @@ export interface WorkRequest {
   reportsStart: boolean;
   /** True if the worker is stopping. The node first completes the worker's parked requests for this partition, without leasing jobs to them. */
   leaving: boolean;
-  /** The worker's filter and limits. Requires `order` to be JOB_ORDER_FROM_POLICY or JOB_ORDER_FROM_CONCURRENCY_POLICY. */
+  /** The worker's filter and limits. Requires `order` to be JOB_ORDER_FROM_POLICY or one of its variants. */
   policy:
     | JobPolicy
     | undefined;
@@ -150,6 +156,12 @@ export interface JobPolicy {
    * the queue of the request. Requires `read` on their topics and groups. Empty: the queue has its own limits.
    */
   sharedBy: SharingQueue[];
+  /** Keys take turns, as they do with `per_key` or `key_interval_ms`. */
+  isFair?:
+    | boolean
+    | undefined;
+  /** Like `start_interval_ms`, for the jobs of each key. */
+  keyIntervalMs?: number | undefined;
 }
 
 /** A queue that shares its limits with others. */
@@ -172,7 +184,7 @@ export interface Settlement {
   /** The attempt number that the job was delivered with. It identifies the lease, because the worker may have leased the job again since. */
   attempt: number;
   outcome: JobOutcome;
-  /** RETRY: the delay before redelivery. EXTEND: the new lease duration, from now. RATE_LIMITED: the duration of the pause. */
+  /** RETRY: the delay before redelivery. EXTEND: the new lease duration, from now. RATE_LIMITED, KEY_RATE_LIMITED: the pause. */
   afterMs: number;
   /** RETRY, REJECT: a human-readable failure reason. */
   reason: string;
@@ -196,7 +208,11 @@ export interface Settlement {
     | string
     | undefined;
   /** RETRY, REJECT: the stack trace of the error. Its first 4 KiB are kept if this was the last attempt. It counts towards the results' limit. */
-  stack?: string | undefined;
+  stack?:
+    | string
+    | undefined;
+  /** With KEY_RATE_LIMITED: the hash of the job's key. Used only between nodes. */
+  keyHash?: number | undefined;
 }
 
 /** The result of a completed job. */
@@ -403,6 +419,55 @@ export interface PeekedJob {
   /** The failure reason of a dead job. */
   reason: string;
   record: Record | undefined;
+}
+
+/** The queue to search. */
+export interface FindJobsRequest {
+  group: string;
+  topic: string;
+  /** If absent, the response has `keys` instead of `jobs`. */
+  key?:
+    | Buffer
+    | undefined;
+  /** The `next_cursor` of the previous page. Empty: the first page. */
+  cursor: string;
+}
+
+/** One page, which can be empty before the last one. */
+export interface FindJobsResponse {
+  jobs: FoundJob[];
+  /** A key can occur in several pages. Delayed records are not counted. */
+  keys: KeyCount[];
+  /** Empty on the last page. */
+  nextCursor: string;
+}
+
+/** A job of the requested key. */
+export interface FoundJob {
+  /** waiting, delayed, running or failed. */
+  state: string;
+  /** Absent if the record was not written by adding a job, or was redriven. */
+  id?: string | undefined;
+  partition?:
+    | number
+    | undefined;
+  /** Absent for a delayed record. */
+  offset?:
+    | number
+    | undefined;
+  /** When a delayed record is due, in milliseconds since 1970. */
+  dueMs?: number | undefined;
+  attempts: number;
+  /** Why the job has failed. */
+  reason: string;
+  value?: Buffer | undefined;
+}
+
+/** A number of unfinished jobs. */
+export interface KeyCount {
+  /** Absent for the jobs without a key. */
+  key?: Buffer | undefined;
+  count: number;
 }
 
 /** The queue to purge. */
@@ -832,7 +897,16 @@ export const Retirement: MessageFns<Retirement> = {
 };
 
 function createBaseJobPolicy(): JobPolicy {
-  return { filter: [], order: 0, perKey: 0, startIntervalMs: 0, concurrency: 0, sharedBy: [] };
+  return {
+    filter: [],
+    order: 0,
+    perKey: 0,
+    startIntervalMs: 0,
+    concurrency: 0,
+    sharedBy: [],
+    isFair: undefined,
+    keyIntervalMs: undefined,
+  };
 }
 
 export const JobPolicy: MessageFns<JobPolicy> = {
@@ -854,6 +928,12 @@ export const JobPolicy: MessageFns<JobPolicy> = {
     }
     for (const v of message.sharedBy) {
       SharingQueue.encode(v!, writer.uint32(50).fork()).join();
+    }
+    if (message.isFair !== undefined) {
+      writer.uint32(56).bool(message.isFair);
+    }
+    if (message.keyIntervalMs !== undefined) {
+      writer.uint32(65).double(message.keyIntervalMs);
     }
     return writer;
   },
@@ -917,6 +997,22 @@ export const JobPolicy: MessageFns<JobPolicy> = {
             }
 
             message.sharedBy.push(SharingQueue.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.isFair = reader.bool();
+            continue;
+          }
+          case 8: {
+            if (tag !== 65) {
+              break;
+            }
+
+            message.keyIntervalMs = reader.double();
             continue;
           }
         }
@@ -1059,6 +1155,7 @@ function createBaseSettlement(): Settlement {
     result: undefined,
     progress: undefined,
     stack: undefined,
+    keyHash: undefined,
   };
 }
 
@@ -1096,6 +1193,9 @@ export const Settlement: MessageFns<Settlement> = {
     }
     if (message.stack !== undefined) {
       writer.uint32(162).string(message.stack);
+    }
+    if (message.keyHash !== undefined) {
+      writer.uint32(168).uint32(message.keyHash);
     }
     return writer;
   },
@@ -1199,6 +1299,14 @@ export const Settlement: MessageFns<Settlement> = {
             }
 
             message.stack = reader.string();
+            continue;
+          }
+          case 21: {
+            if (tag !== 168) {
+              break;
+            }
+
+            message.keyHash = reader.uint32();
             continue;
           }
         }
@@ -2590,6 +2698,342 @@ export const PeekedJob: MessageFns<PeekedJob> = {
   },
 };
 
+function createBaseFindJobsRequest(): FindJobsRequest {
+  return { group: "", topic: "", key: undefined, cursor: "" };
+}
+
+export const FindJobsRequest: MessageFns<FindJobsRequest> = {
+  encode(message: FindJobsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.topic !== "") {
+      writer.uint32(18).string(message.topic);
+    }
+    if (message.key !== undefined) {
+      writer.uint32(26).bytes(message.key);
+    }
+    if (message.cursor !== "") {
+      writer.uint32(34).string(message.cursor);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FindJobsRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFindJobsRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.key = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.cursor = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseFindJobsResponse(): FindJobsResponse {
+  return { jobs: [], keys: [], nextCursor: "" };
+}
+
+export const FindJobsResponse: MessageFns<FindJobsResponse> = {
+  encode(message: FindJobsResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.jobs) {
+      FoundJob.encode(v!, writer.uint32(10).fork()).join();
+    }
+    for (const v of message.keys) {
+      KeyCount.encode(v!, writer.uint32(18).fork()).join();
+    }
+    if (message.nextCursor !== "") {
+      writer.uint32(26).string(message.nextCursor);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FindJobsResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFindJobsResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.jobs.push(FoundJob.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.keys.push(KeyCount.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.nextCursor = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseFoundJob(): FoundJob {
+  return {
+    state: "",
+    id: undefined,
+    partition: undefined,
+    offset: undefined,
+    dueMs: undefined,
+    attempts: 0,
+    reason: "",
+    value: undefined,
+  };
+}
+
+export const FoundJob: MessageFns<FoundJob> = {
+  encode(message: FoundJob, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.state !== "") {
+      writer.uint32(10).string(message.state);
+    }
+    if (message.id !== undefined) {
+      writer.uint32(18).string(message.id);
+    }
+    if (message.partition !== undefined) {
+      writer.uint32(24).uint32(message.partition);
+    }
+    if (message.offset !== undefined) {
+      writer.uint32(32).uint64(message.offset);
+    }
+    if (message.dueMs !== undefined) {
+      writer.uint32(40).uint64(message.dueMs);
+    }
+    if (message.attempts !== 0) {
+      writer.uint32(48).uint32(message.attempts);
+    }
+    if (message.reason !== "") {
+      writer.uint32(58).string(message.reason);
+    }
+    if (message.value !== undefined) {
+      writer.uint32(66).bytes(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FoundJob {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFoundJob();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.state = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.partition = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.dueMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.attempts = reader.uint32();
+            continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.reason = reader.string();
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.value = Buffer.from(reader.bytes());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseKeyCount(): KeyCount {
+  return { key: undefined, count: 0 };
+}
+
+export const KeyCount: MessageFns<KeyCount> = {
+  encode(message: KeyCount, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.key !== undefined) {
+      writer.uint32(10).bytes(message.key);
+    }
+    if (message.count !== 0) {
+      writer.uint32(16).uint64(message.count);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): KeyCount {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseKeyCount();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.key = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.count = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 function createBasePurgeQueuesRequest(): PurgeQueuesRequest {
   return { group: "", topic: "", partitions: [], complete: undefined, freeDedupe: undefined };
 }
@@ -3252,6 +3696,16 @@ export const QueuesService = {
     responseSerialize: (value: PeekJobsResponse): Buffer => Buffer.from(PeekJobsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): PeekJobsResponse => PeekJobsResponse.decode(value),
   },
+  /** Returns one page of the unfinished and failed jobs of a key, or counts the unfinished jobs by key. Any node serves this call. */
+  findJobs: {
+    path: "/tidemark.v1.Queues/FindJobs" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: FindJobsRequest): Buffer => Buffer.from(FindJobsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): FindJobsRequest => FindJobsRequest.decode(value),
+    responseSerialize: (value: FindJobsResponse): Buffer => Buffer.from(FindJobsResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): FindJobsResponse => FindJobsResponse.decode(value),
+  },
   /** Discards all waiting jobs, which then count as finished. Leased jobs are not affected. Any node serves this call. */
   purgeQueues: {
     path: "/tidemark.v1.Queues/PurgeQueues" as const,
@@ -3300,6 +3754,8 @@ export interface QueuesServer extends UntypedServiceImplementation {
   describeQueues: handleUnaryCall<DescribeQueuesRequest, DescribeQueuesResponse>;
   /** Returns the next jobs, at most 1000, without leasing them. */
   peekJobs: handleUnaryCall<PeekJobsRequest, PeekJobsResponse>;
+  /** Returns one page of the unfinished and failed jobs of a key, or counts the unfinished jobs by key. Any node serves this call. */
+  findJobs: handleUnaryCall<FindJobsRequest, FindJobsResponse>;
   /** Discards all waiting jobs, which then count as finished. Leased jobs are not affected. Any node serves this call. */
   purgeQueues: handleUnaryCall<PurgeQueuesRequest, PurgeQueuesResponse>;
   /** Restarts a queue at another position: every record from there on is a new job. Fails while jobs are leased. Any node serves this call. */

@@ -82,7 +82,7 @@ export function disputedBatches(): readonly (readonly [what: string, batch: Buff
     ['a byte too many', Buffer.concat([batchOf(), Buffer.alloc(1)])],
     ['a first offset of its own', changed((batch) => writeInt64(batch, 7, 0))],
     ['append time', attributes(0x08)],
-    ['unknown attributes', attributes(0x100)],
+    ['unknown attributes', attributes(0x80)],
     ['a codec that does not fit the records', attributes(1)],
     ['a negative producer', changed((batch) => writeInt64(batch, -5, AT_PRODUCER.id))],
   ]

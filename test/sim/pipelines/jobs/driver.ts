@@ -4,13 +4,13 @@ import { openAdvanceLease } from '../../../../broker/queues/state/advance-lease.
 import type { QueueState } from '../../../../broker/queues/state/queue-state.ts'
 import type { QueueSummary } from '../../../../broker/queues/coordinator/queue-summary.ts'
 import type { Tidemark } from '../../../../client/index.ts'
-import { parseJobId } from '../../../../protocol/jobs/job-ids.ts'
+import { formatJobId, parseJobId } from '../../../../protocol/jobs/job-ids.ts'
 import { between, streamOf } from '../../../support/random.ts'
 import type { SimCluster } from '../../cluster.ts'
 import { FAULT_NAMES, Faults } from '../../faults.ts'
 import { reasonOf } from '../../trace.ts'
 import type { Verdict } from '../verdict.ts'
-import { type JobsOutcome, openQueue, type Submission, textTopic } from './outcome.ts'
+import { type JobsOutcome, openQueue, type Submission, textOf, textTopic } from './outcome.ts'
 import type { JobStep, JobsPlan, QueuePlan, Series } from './plan.ts'
 import { Submitter } from './submitter.ts'
 import { finalCodeOf, Workers } from './workers.ts'
@@ -177,17 +177,21 @@ export class JobsDriver {
     await this.#tm.admin.queues.deadLetters.list({ topic, group: 'g' }, { onLetter: ({ value }) => void letters.add(String(value)) })
     await using consumer = this.#tm.consumer(textTopic(topic), { start: 'earliest', end: 'now' })
     const seen = new Set<Submission>()
-    for await (const { value, partition, offset, timestamp } of consumer) {
+    for await (const { value, partition, offset, timestamp, headers } of consumer) {
       const job = submissions.get(String(value)) as Submission
       if (seen.has(job)) this.#verdict.fail('written-twice', job.name)
       seen.add(job)
       job.hasLetter = letters.has(job.name)
       job.record = { partition, offset: Number(offset), timestamp }
+      const [token = ''] = String(headers.get('tidemark-job-id')).split('~')
+      job.generatedId = formatJobId({ topic, group: 'g', token, ...job.record })
     }
     await this.#checkResultsTopic(`${topic}.g.results`)
     const queue = openQueue(this.#tm, topic)
     const describe = async (job: Submission): Promise<void> => {
-      const named = job.id ?? job.record
+      const { customId } = job.plan
+      if (customId !== undefined) job.textOfId = await queue.status(customId).then((status) => textOf({ status }), finalCodeOf)
+      const named = customId === undefined ? (job.id ?? job.record) : job.generatedId
       const status = named && (await queue.status(named).catch(finalCodeOf))
       if (typeof status === 'object') job.status = status
     }

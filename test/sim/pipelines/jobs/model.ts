@@ -1,12 +1,10 @@
 /** Compares the outcome of the jobs workload with the promises of the pages in `docs/jobs/`. */
 import type { Verdict } from '../verdict.ts'
-import { type JobsOutcome, LEASE_MS, PAUSE_MS, type Submission } from './outcome.ts'
+import { type JobsOutcome, LEASE_MS, PAUSE_MS, type Submission, textOf } from './outcome.ts'
 import type { JobsPlan, QueuePlan } from './plan.ts'
 
 /** How far the cluster time may differ from the true time while the network is slow. */
 const CLOCK_ERROR_MS = 100
-
-const ERROR_CODES: Readonly<Record<string, string>> = { failed: 'JOB_FAILED', cancelled: 'JOB_CANCELLED' }
 
 export class JobsModel {
   readonly #plan: JobsPlan
@@ -24,7 +22,9 @@ export class JobsModel {
   judge(): void {
     for (const job of this.#jobs) {
       const { record, status, runs, write } = job
-      this.#check(write !== (record ? 'failed' : 'acknowledged'), record ? 'failed-but-written' : 'job-lost', job)
+      if (job.plan.customId !== undefined) this.#checkCustomId(job)
+      if (record) this.#check(write !== 'failed', 'failed-but-written', job)
+      else this.#check(write !== 'acknowledged' || job.plan.customId !== undefined, 'job-lost', job)
       if (record === undefined) {
         this.#check(status === undefined && runs.length === 0, 'unwritten-job-exists', job)
         this.#verdict.count('jobs not written')
@@ -45,6 +45,7 @@ export class JobsModel {
       this.#checkTotals(queue, jobs)
       this.#checkConcurrency(queue, jobs)
       this.#checkPauses(jobs)
+      this.#checkKeyRates(queue, jobs)
     }
   }
 
@@ -57,21 +58,16 @@ export class JobsModel {
       }
   }
 
-  /**
-   * Whether a reported limit explains a stall: each partition that has unread jobs is full of blocked jobs and has a warning, and each
-   * blocked job has an unfinished dependency.
-   */
-  isStalledAtLimit(): boolean {
-    const unfinished = this.#jobs.filter((job) => job.status !== undefined && textOf(job) === undefined && !job.status?.duplicateOf)
-    const isFull = ({ plan, record }: Submission): boolean => {
-      // A delayed job has no record while its stopped partition is at the backlog limit.
-      const summaries = this.#outcome.summaries.get(plan.topic)?.filter(({ partition }) => partition === (record?.partition ?? partition))
-      return (summaries ?? []).some(
-        ({ blocked = 0, warnings }) => blocked >= this.#plan.unfinished && warnings.some(({ code }) => code === 'QUEUE_LIMIT_REACHED'),
-      )
-    }
-    const runnable = unfinished.filter(({ after }) => after.every((dependency) => textOf(dependency) !== undefined))
-    return runnable.length > 0 && runnable.every(isFull)
+  /** An id stands for the one job that was added with it and is no duplicate. An add writes nothing only if there is such a job. */
+  #checkCustomId(job: Submission): void {
+    const { write, awaited, textOfId, cancellation } = job
+    const holder = this.#firstOf(job)
+    this.#check(textOfId === (holder.record === undefined ? 'UNKNOWN_JOB' : textOf(holder)), 'id-names-other-job', job, holder)
+    if (write !== 'acknowledged' || job.record !== undefined) return
+    this.#check(holder.record !== undefined, 'job-lost', job)
+    this.#check(awaited?.text === textOfId, 'result-changed', job, holder)
+    this.#check(typeof cancellation !== 'boolean' || cancellation === (textOfId === 'JOB_CANCELLED'), 'cancel-wrong', job, holder)
+    this.#verdict.count('adds of a taken id')
   }
 
   /** Only a retry can outdate a response, and only one that has reported a failure. */
@@ -109,8 +105,10 @@ export class JobsModel {
     const given = (isJustified: boolean, cause: string): string | undefined => (isJustified ? cause : undefined)
     if (status?.duplicateOf !== undefined) {
       const first = this.#firstOf(job)
-      const isSame = first !== job && plan.dedupe === first.plan.dedupe && textOf(job) === textOf(first)
-      const cause = first.record?.partition === job.record?.partition ? 'deduplicated' : 'deduplicated across partitions'
+      const isSame =
+        first !== job && plan.dedupe === first.plan.dedupe && plan.customId === first.plan.customId && textOf(job) === textOf(first)
+      const kind = plan.customId === undefined ? 'deduplicated' : 'with a repeated id'
+      const cause = first.record?.partition === job.record?.partition ? kind : `${kind} across partitions`
       return given(isSame && runs.length === 0 && this.#jobs.some((other) => this.#areDuplicates(job, other)), cause)
     }
     if (state === 'completed')
@@ -131,7 +129,8 @@ export class JobsModel {
     if (reason.startsWith('overdue') && runs.every(({ isRateLimited }) => isRateLimited))
       return given(Math.min(finishedAt, awaitedMs ?? finishedAt) >= job.expiresAtMs - CLOCK_ERROR_MS, 'overdue')
     if (runs.length > 0) return undefined
-    const named = after.find(({ id }) => reason.includes(`${id} `))
+    const isNamed = ({ generatedId }: Submission): boolean => reason.includes(`${generatedId} `)
+    const named = after.flatMap((one) => this.#withSameId(one)).find(isNamed)
     if (named === undefined) return undefined
     if (reason.includes('cycle')) return given(this.#leadsTo(named, job), 'failed in a cycle')
     const isCancelled = this.#jobs.some((one) => one.cancellation !== undefined && this.#firstOf(one) === job)
@@ -159,7 +158,7 @@ export class JobsModel {
       for (const [topic, input] of inputs) {
         const dependencies = job.after.filter(({ plan }) => plan.topic === topic)
         if (input === 'JOB_FAILED' && dependencies.some((one) => this.#toleratesRetried(job, one, startMs))) continue
-        const texts = dependencies.map(textOf)
+        const texts = dependencies.map((one) => textOf(this.#firstOf(one)))
         const codes = texts.filter((text) => text?.startsWith('JOB_'))
         this.#check(codes.length > 0 ? codes.includes(input) : input === texts.join(), 'results-of-wrong', job)
       }
@@ -189,17 +188,31 @@ export class JobsModel {
   }
 
   #checkPauses(jobs: readonly Submission[]): void {
-    const startsMs = jobs.flatMap(({ runs }) => runs.map(({ startMs }) => startMs)).sort((a, b) => a - b)
     for (const job of jobs) {
+      const startsMs = startsOf(job.plan.pauseScope === 'key' ? jobs.filter((other) => haveSameKey(job, other)) : jobs)
       const [limited, next] = job.runs
       // If a fault loses the settlement, the lease expires instead, which uses an attempt.
       if (!limited?.isRateLimited || next?.attempt !== limited.attempt) continue
       this.#check(next.startMs >= limited.endMs + PAUSE_MS - CLOCK_ERROR_MS, 'pause-too-short', job)
-      // The pause begins at an unknown time between the two runs, and applies to the whole queue.
+      // The pause begins at an unknown time between the two runs, and applies to the whole queue or key.
       const between = startsMs.filter((ms) => ms > limited.endMs && ms <= next.startMs)
       const longestGapMs = Math.max(...between.map((ms, at) => ms - (between[at - 1] ?? limited.endMs)))
       this.#check(longestGapMs >= PAUSE_MS - LEASE_MS, 'started-during-pause', job)
-      this.#verdict.count('pauses that used no attempt')
+      this.#verdict.count(job.plan.pauseScope === 'key' ? 'pauses of a key' : 'pauses that used no attempt')
+    }
+  }
+
+  /** A job starts at most a lease after its slot, so any series of a key's starts lasts at least as long as its slots, less a lease. */
+  #checkKeyRates({ turns }: QueuePlan, jobs: readonly Submission[]): void {
+    if (typeof turns !== 'number') return
+    for (const job of jobs.filter(({ plan }) => plan.key !== undefined)) {
+      const aheadMs = startsOf(jobs.filter((other) => haveSameKey(job, other))).map((ms, at) => at * turns - ms)
+      this.#check(
+        aheadMs.every((ms, at) => ms - Math.min(...aheadMs.slice(0, at)) <= LEASE_MS),
+        'key-rate-exceeded',
+        job,
+      )
+      this.#verdict.count('jobs under a rate per key')
     }
   }
 
@@ -219,21 +232,31 @@ export class JobsModel {
   }
 
   #areDuplicates(a: Submission, b: Submission): boolean {
+    if (a !== b && this.#withSameId(a).includes(b)) return true
     if (a === b || a.plan.topic !== b.plan.topic || a.plan.dedupe === undefined || a.plan.dedupe !== b.plan.dedupe) return false
     const { windowMs } = this.#plan.queues.find(({ topic }) => topic === a.plan.topic) as QueuePlan
     return Math.abs(Number(a.record?.timestamp) - Number(b.record?.timestamp)) < windowMs
   }
 
   /** A cancellation includes the duplicates that the queue has not recognized yet. It compares due times while they are delayed. */
-  #isCancelledWith(job: Submission, { plan, record, dueMs }: Submission): boolean {
+  #isCancelledWith(job: Submission, cancelled: Submission): boolean {
+    const { plan, record, dueMs } = cancelled
+    if (this.#withSameId(job).includes(cancelled)) return true
     if (job.plan.topic !== plan.topic || plan.dedupe === undefined || job.plan.dedupe !== plan.dedupe) return false
     const { windowMs } = this.#plan.queues.find(({ topic }) => topic === plan.topic) as QueuePlan
     const times = [dueMs, Number(record?.timestamp)]
     return [job.dueMs, Number(job.record?.timestamp)].some((ms) => times.some((other) => Math.abs(ms - other) < windowMs + CLOCK_ERROR_MS))
   }
 
+  /** The job itself, and the others with its custom id. */
+  #withSameId(job: Submission): Submission[] {
+    const { topic, customId } = job.plan
+    return customId === undefined ? [job] : this.#jobs.filter(({ plan }) => plan.topic === topic && plan.customId === customId)
+  }
+
   /** The job for which this one's id stands. */
   #firstOf(job: Submission): Submission {
+    if (job.record === undefined) return this.#withSameId(job).find(({ status }) => status && !status.duplicateOf) ?? job
     const first = job.status?.duplicateOf
     const isFirst = ({ plan, record }: Submission): boolean =>
       plan.topic === job.plan.topic && record?.partition === first?.partition && record?.offset === Number(first?.offset)
@@ -251,12 +274,16 @@ export class JobsModel {
   }
 }
 
-/** The result or the error code that `result` must give. Undefined if the job has no outcome. */
-function textOf({ status }: Submission): string | undefined {
-  return status?.state === 'completed' ? status.result : ERROR_CODES[status?.state ?? '']
+function startsOf(jobs: readonly Submission[]): number[] {
+  return jobs.flatMap(({ runs }) => runs.map(({ startMs }) => startMs)).sort((a, b) => a - b)
 }
 
-export function describeJob({ name, plan: { key, dedupe }, after, runs, ...observed }: Submission): string {
+/** Limits apply to a key in each partition. It has two after the topic has grown. */
+function haveSameKey(a: Submission, b: Submission): boolean {
+  return a.plan.key === b.plan.key && a.record?.partition === b.record?.partition
+}
+
+export function describeJob({ name, plan: { key, dedupe, customId }, after, runs, ...observed }: Submission): string {
   const described = runs.map(({ attempt, startMs, endMs, inputs }) => [attempt, Math.floor(startMs), Math.floor(endMs), ...inputs.values()])
-  return `${name} ${JSON.stringify({ key, dedupe, after: after.map((one) => one.name), runs: described, ...observed })}`
+  return `${name} ${JSON.stringify({ key, dedupe, customId, after: after.map((one) => one.name), runs: described, ...observed })}`
 }

@@ -15,6 +15,10 @@ export interface Submission {
   readonly runs: Run[]
   write: 'unknown' | 'acknowledged' | 'failed'
   id?: string
+  /** The id that the messages of its dependents have. It differs from `id` only if that is a custom one. */
+  generatedId?: string
+  /** The result or the error code under its custom id at the end of the run. */
+  textOfId?: string | undefined
   /** The response to `cancel`. */
   cancellation?: boolean | 'unknown'
   /** The result or the error code from a call of `result` that began right after `add`, or after `retry`. */
@@ -54,6 +58,13 @@ export const LEASE_MS = 2000
 
 /** The pause of `RateLimited`. It exceeds the time for which other workers can start the jobs that they have prefetched. */
 export const PAUSE_MS = 2 * LEASE_MS
+
+const ERROR_CODES: Readonly<Record<string, string>> = { failed: 'JOB_FAILED', cancelled: 'JOB_CANCELLED' }
+
+/** The result or the error code that `result` must give. Undefined if the job has no outcome. */
+export function textOf({ status }: Pick<Submission, 'status'>): string | undefined {
+  return status?.state === 'completed' ? status.result : ERROR_CODES[status?.state ?? '']
+}
 
 export function textTopic(name: string) {
   return topic(name, { key: 'string', value: 'string' })

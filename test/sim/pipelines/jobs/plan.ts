@@ -9,6 +9,8 @@ export interface QueuePlan {
   readonly dropsOverdue: boolean
   /** The workers' `limits.concurrency`. */
   readonly concurrency: number | undefined
+  /** The workers' `fair`, or the time between the starts of a key under `limits.ratePerKey`. */
+  readonly turns?: 'fair' | number | undefined
   /** When its workers start. */
   readonly startMs: number
 }
@@ -18,6 +20,8 @@ export interface JobPlan {
   readonly topic: string
   readonly key: string | undefined
   readonly dedupe: string | undefined
+  readonly customId?: string | undefined
+  readonly priority?: number
   readonly delayMs: number | undefined
   readonly expiresMs: number | undefined
   /** Selects each dependency by its age among the jobs that have an id by then: 0 is the newest. */
@@ -26,6 +30,7 @@ export interface JobPlan {
   readonly handler: 'completes' | 'retries once' | 'rejects'
   /** Whether its first run throws `RateLimited`. */
   readonly isRateLimited: boolean
+  readonly pauseScope?: 'queue' | 'key'
   readonly runMs: number
   readonly cancelAfterMs: number | undefined
   /** If set, the rejected job is retried under its id, and then completes. Each entry is the delay of one request. */
@@ -70,17 +75,20 @@ export function jobsPlanOf(seed: number): JobsPlan {
   const chance = streamOf(seed, 'jobs')
   const limits = streamOf(seed, 'limits')
   const retries = streamOf(seed, 'retries')
+  const tenants = seed % 10 === 7 ? streamOf(seed, 'tenants') : undefined
   const some = <Item>(max: number, itemAt: (at: number) => Item): Item[] =>
     Array.from({ length: 1 + Math.floor(chance() * max) }, (_, at) => itemAt(at))
   const queues = Array.from({ length: pick(chance, [1, 2, 2, 3]) }, (_, at) => ({
     ...queueOf(chance, `jobs${at}`),
     concurrency: pick(limits, [undefined, undefined, 2, 3]),
+    ...(tenants && { turns: pick(tenants, [undefined, 'fair', 100, 400] as const) }),
   }))
   let jobCount = 0
   const job = (mayDelay: boolean): JobPlan => ({
     ...jobOf(chance, jobCount++, pick(chance, queues).topic, mayDelay),
     isRateLimited: limits() < 0.03,
     ...(seed % 4 === 0 && retries() < 0.2 && retryOf(retries)),
+    ...(tenants && tenantOptionsOf(tenants, jobCount)),
   })
   const transaction = (): TransactionPlan => ({
     jobs: some(6, () => job(seed % 3 === 0)),
@@ -97,8 +105,8 @@ export function jobsPlanOf(seed: number): JobsPlan {
   })
   const unfinished = pick(chance, [3, 6, 12, 1000])
   const workers = pick(chance, ['plain', 'plain', 'batches', 'priorities', 'weights'] as const)
-  const { ordering, startMs, concurrency } = queues[0] as QueuePlan
-  const shared = (workers === 'priorities' || workers === 'weights') && { ordering, startMs, concurrency }
+  const { ordering, startMs, concurrency, turns } = queues[0] as QueuePlan
+  const shared = (workers === 'priorities' || workers === 'weights') && { ordering, startMs, concurrency, turns }
   return {
     unfinished,
     workers,
@@ -131,6 +139,15 @@ export function singleJobsPlanOf(seed: number): JobsPlan {
   }
   const steps = Array.from({ length: 10 }, (_, at) => series(`k${at}`))
   return { unfinished: 1000, backlogMax: undefined, workers: 'plain', queues: [queue], steps }
+}
+
+/** Jobs that are added at about the same time draw their custom ids from the same few. */
+function tenantOptionsOf(chance: Chance, number: number): Partial<JobPlan> {
+  return {
+    priority: pick(chance, [0, 0, 1, 2, 255]),
+    pauseScope: pick(chance, ['queue', 'key', 'key'] as const),
+    ...(chance() < 0.5 && { dedupe: undefined, customId: `order ${Math.floor(number / 8 + between(chance, 0, 2))}` }),
+  }
 }
 
 function retryOf(chance: Chance): Pick<JobPlan, 'handler' | 'retryAfterMs'> {

@@ -32,22 +32,13 @@ async function runOnce(workload: Workload, seed: number, print?: (line: string) 
   const cluster = new SimCluster({ seed, config, ...(print !== undefined && { print }) })
   const verdict = new Verdict()
   const driver = new JobsDriver(cluster, plan, verdict)
-  const model = (): JobsModel => new JobsModel(plan, driver.outcome, verdict)
   try {
     await driver.run()
-    let isDrained = await driver.drain()
-    if (!isDrained && model().isStalledAtLimit()) {
-      // Follow the advice of the warning, after which every job must finish.
-      verdict.count('stalls excused')
-      for (const node of cluster.nodes) node.kill()
-      queues.unfinished = SIM_CONFIG.queues.unfinished
-      for (const node of cluster.nodes) node.start()
-      isDrained = await driver.drain()
-    }
-    if (!isDrained) verdict.fail('stalled', 'the queues do not drain')
-    model().judge()
+    if (!(await driver.drain())) verdict.fail('stalled', 'the queues do not drain')
+    const model = new JobsModel(plan, driver.outcome, verdict)
+    model.judge()
     if (workload === 'single-jobs') {
-      model().checkAttempts()
+      model.checkAttempts()
       if (verdict.counts['advance deliveries'] === undefined) verdict.fail('no-advance-delivery', 'no job has used an advance lease')
     }
   } catch (error) {

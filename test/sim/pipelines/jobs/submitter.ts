@@ -152,6 +152,8 @@ export class Submitter {
   }
 }
 
-function optionsOf({ plan: { key, dedupe, delayMs, expiresMs, ifDependencyFails }, after }: Submission): AddOptions<string> {
-  return { key: key ?? null, dedupe, delay: delayMs, expires: expiresMs, ifDependencyFails, after: after.map(({ id }) => id as string) }
+function optionsOf({ plan, after }: Submission): AddOptions<string> {
+  const { key = null, dedupe, customId, priority, delayMs, expiresMs, ifDependencyFails } = plan
+  const dependencies = after.map(({ id }) => id as string)
+  return { key, dedupe, id: customId, priority, delay: delayMs, expires: expiresMs, ifDependencyFails, after: dependencies }
 }

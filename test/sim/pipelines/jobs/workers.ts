@@ -49,8 +49,9 @@ export class Workers {
     const { queues, workers } = this.#plan
     const all = queues.map(({ topic }) => openQueue(client.tm, topic))
     const weights = workers === 'weights' && { weights: queues.map((_, at) => at + 1) }
-    for (const [at, { topic, ordering, startMs, concurrency }] of queues.entries()) {
-      const [queue, options] = [openQueue(client.tm, topic), { ...OPTIONS, ordering, ...(concurrency && { limits: { concurrency } }) }]
+    for (const [at, { topic, ordering, startMs, concurrency, turns }] of queues.entries()) {
+      const limits = { ...(concurrency && { concurrency }), ...(typeof turns === 'number' && { ratePerKey: `1/${turns}ms` }) }
+      const [queue, options] = [openQueue(client.tm, topic), { ...OPTIONS, ordering, limits, ...(turns === 'fair' && { fair: true }) }]
       if (workers === 'plain') startAt(startMs, () => queue.work(handler, options))
       else if (workers === 'batches')
         startAt(startMs, () =>
@@ -84,7 +85,7 @@ export class Workers {
       await sleep(plan.runMs, process.timers, signal)
       if (plan.isRateLimited && number === 1) {
         run.isRateLimited = true
-        throw new RateLimited(PAUSE_MS)
+        throw new RateLimited(PAUSE_MS, { scope: plan.pauseScope })
       }
       if (plan.handler === 'rejects' && submission.retry === undefined) {
         submission.rejection ??= { partition: job.partition, offset: Number(job.offset), atMs: time.nowMs }
