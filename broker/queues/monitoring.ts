@@ -100,7 +100,7 @@ export const METRICS: Metrics<QueueMonitoringDeps> = [
     [
       {
         name: 'tidemark_queue_dedupe_ids',
-        help: 'Deduplication values that a queue remembers, for all its partitions',
+        help: 'Deduplication values and custom ids that a queue remembers, for all its partitions',
         note: 'A queue without any has no series.',
         read: ({ count }) => count,
       },

@@ -24,14 +24,15 @@ const RECORD_HEADER = 4
 const HEADER_NAME = 1
 const HEADER_VALUE = 2
 
-const DEDUPE_NAME = Buffer.from(JOB_HEADERS.dedupe)
+/** The headers that `dedupe-index.ts` needs. */
+const INDEXED_NAMES = [JOB_HEADERS.dedupe, JOB_HEADERS.customId].map((name) => Buffer.from(name))
 
 /** Extracts the summary from a stored delayed record. Throws `CORRUPT_LOG` if it is malformed. */
 export function summarizeWaiting(value: Buffer): WaitingSummary {
   let topicId = ''
   let key: Buffer | null = null
   let delayStartMs: number | undefined
-  const headers: HeaderEntry[] | undefined = value.includes(DEDUPE_NAME) ? [] : undefined
+  const headers: HeaderEntry[] | undefined = INDEXED_NAMES.some((name) => value.includes(name)) ? [] : undefined
   for (const outer = new Fields(value, 0, value.length); outer.next();) {
     if (outer.number === TOPIC_ID) topicId = value.toString('latin1', outer.start, outer.position)
     else if (outer.number === DELAY_START) delayStartMs = outer.varint

@@ -950,6 +950,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.CancelJobRequest": "The job to cancel.",
  "tidemark.v1.CancelJobRequest.id": "The id of a job of this group, topic and partition. It replaces `offset`.",
  "tidemark.v1.CancelJobRequest.free_dedupe": "If the job is cancelled or has failed, also free its deduplication value, so that another job can replace it.",
+ "tidemark.v1.CancelJobRequest.even_if_unwritten": "With the id of a delayed or transactional job: also cancel it if its record has not been written yet.",
  "tidemark.v1.CancelJobResponse": "The job after the request.",
  "tidemark.v1.CancelJobResponse.job": "Its state is CANCELLED unless it had already finished in another way. It has no result.",
  "tidemark.v1.CancelJobResponse.free_dedupe": "Repeats the field of the request.",

@@ -23,13 +23,16 @@ interface Lane {
   place: number | undefined
 }
 
+/** Whether the job may be leased, and still has this rank and key. A recheck changes keys. */
+type IsDeliverable = (offset: number, rank: number, key: number) => boolean
+
 export class KeyTurns {
-  readonly #isDeliverable: (offset: number, rank: number) => boolean
+  readonly #isDeliverable: IsDeliverable
   readonly #lanes = new Map<number, Lane>()
   readonly #order = new TimeQueue()
   #lastTurn = 0
 
-  constructor(isDeliverable: (offset: number, rank: number) => boolean) {
+  constructor(isDeliverable: IsDeliverable) {
     this.#isDeliverable = isDeliverable
   }
 
@@ -79,7 +82,7 @@ export class KeyTurns {
       if (first === undefined) break
       this.#order.shift()
       const lane = this.#lanes.get(first.offset) as Lane
-      const head = lane.jobs.first((offset, rank) => !taken.has(offset) && this.#isDeliverable(offset, rank))
+      const head = lane.jobs.first((offset, rank) => !taken.has(offset) && this.#isDeliverable(offset, rank, lane.key))
       const place = head && levelOfRank(head.order) + (turns.get(lane) ?? lane.turn)
       if (head === undefined || place !== lane.place) this.#move(lane, place)
       else if (!mayStart(lane.key)) this.#move(lane, undefined)

@@ -28,6 +28,9 @@ const CONCURRENT_LOOKUPS = 16
 
 type Holder = Sent<IdHolder>
 
+/** The holders of one id: the claim, and then the announcements by age. See `jobsOfHolders`. */
+type Holders = Readonly<Record<'existing' | 'undecided' | 'unwritten', readonly Holder[]>>
+
 interface IdChange {
   readonly lookups?: readonly Buffer[]
   readonly announces?: boolean
@@ -74,14 +77,28 @@ export async function reserveJobIds(
 /** The generated ids for which custom ids of one queue stand, in the same order. An entry is undefined if no job has the id. */
 export function resolveIds(caller: Caller, broker: JobDependencyDeps, refs: readonly CustomRef[]): Promise<(string | undefined)[]> {
   return broker.router.retry(caller, broker.router.failoverMs, async () =>
-    (await holdersOfIds(broker, refs, false)).map(([first], at) => first && formatJobId({ ...(refs[at] as CustomRef), ...first })),
+    (await holdersOfIds(broker, refs, false)).map(({ existing, undecided, unwritten }, at) => {
+      const ref = refs[at] as CustomRef
+      if (existing.length === 0 && undecided.length > 1) {
+        const message = `several jobs were added with the id ${JSON.stringify(ref.customId)}, and an open transaction decides which exist`
+        throw new TidemarkError('CONCURRENT_TRANSACTIONS', message, { outcome: 'failed' })
+      }
+      const holder = existing[0] ?? undecided[0] ?? unwritten.at(-1)
+      return holder && formatJobId({ ...ref, ...holder })
+    }),
   )
 }
 
-/** The generated ids of all jobs that were added with a custom id, beginning with the one for which it stands. */
-export async function jobsWithId(caller: Caller, broker: JobDependencyDeps, ref: CustomRef): Promise<string[]> {
-  const [holders = []] = await broker.router.retry(caller, broker.router.failoverMs, () => holdersOfIds(broker, [ref], true))
-  return holders.map((holder) => formatJobId({ ...ref, ...holder }))
+/**
+ * The generated id for which a custom one stands, and those of its *rivals*: the jobs of concurrent adds, which may not be written yet. A
+ * rival can take the id until the job has claimed it.
+ */
+export async function jobsWithId(caller: Caller, broker: JobDependencyDeps, ref: CustomRef) {
+  const [holders] = await broker.router.retry(caller, broker.router.failoverMs, () => holdersOfIds(broker, [ref], true))
+  const { existing, undecided, unwritten } = holders as Holders
+  const all = [...existing, ...undecided, ...unwritten.toReversed()]
+  const [id, ...rivals] = all.map((holder) => formatJobId({ ...ref, ...holder }))
+  return { id, rivals, isClaimed: all[0]?.offset !== undefined, exists: existing.length + undecided.length > 0 }
 }
 
 /** Makes the job with this token give up its id, even if the queue has not read it yet. Can be repeated. */
@@ -92,8 +109,8 @@ export async function freeId(broker: JobDependencyDeps, ref: CustomRef, token: s
   await changeIds(broker, place, { removed: claims })
 }
 
-/** Unless `needsAll`, an id's list may end after its first entry. If none of its jobs can be found, it has the newest announcement. */
-async function holdersOfIds(broker: JobDependencyDeps, refs: readonly CustomRef[], needsAll: boolean): Promise<Holder[][]> {
+/** An id's only holder counts as existing without a search, and so does its claim unless `needsAll`. */
+async function holdersOfIds(broker: JobDependencyDeps, refs: readonly CustomRef[], needsAll: boolean): Promise<Holders[]> {
   const [queue] = refs as [CustomRef]
   await broker.catchUp.ensureTopics([queue.topic])
   const place = await placeOf(broker, { ...queue, partition: 0 })
@@ -105,22 +122,19 @@ async function holdersOfIds(broker: JobDependencyDeps, refs: readonly CustomRef[
   const isAmbiguous = (holders: readonly Holder[]): boolean => holders.length > 1 && (needsAll || holders[0]?.offset === undefined)
   const doubtful = [...byIndex.values()].filter(isAmbiguous).flat()
   const { existing, undecided } = await jobsOfHolders(broker, queue, doubtful)
-  return refs.map(({ customId }, index) => {
+  return refs.map((_, index) => {
     const holders = byIndex.get(index) ?? []
-    if (!isAmbiguous(holders)) return holders
+    if (!isAmbiguous(holders)) return { existing: holders.slice(0, 1), undecided: [], unwritten: [] }
     const byAge = holders.toSorted(
       (a, b) => Number(a.offset === undefined) - Number(b.offset === undefined) || timeOfToken(a.token) - timeOfToken(b.token),
     )
-    const [found, open] = [byAge.filter((holder) => existing.has(holder)), byAge.filter((holder) => undecided.has(holder))]
-    if (open.length > 0 && (found.length > 0 ? needsAll : open.length > 1)) {
-      const message = `several jobs were added with the id ${JSON.stringify(customId)}, and an open transaction decides which of them exist`
-      throw new TidemarkError('CONCURRENT_TRANSACTIONS', message, { outcome: 'failed' })
-    }
-    return found.length > 0 ? found : open.length > 0 ? open : byAge.slice(-1)
+    const kindOf = (holder: Holder): keyof Holders =>
+      existing.has(holder) ? 'existing' : undecided.has(holder) ? 'undecided' : 'unwritten'
+    return { existing: [], undecided: [], unwritten: [], ...Object.groupBy(byAge, kindOf) }
   })
 }
 
-/** The jobs of `existing` are unfinished or have an outcome. Those of `undecided` are behind an open transaction, or part of one. */
+/** The jobs of `existing` are unfinished or have an outcome. Those of `undecided` are part of an open transaction. */
 async function jobsOfHolders(broker: JobDependencyDeps, queue: QueueName, holders: readonly Holder[]) {
   const [existing, undecided] = [new Set<Holder>(), new Set<Holder>()]
   for (const [partition, own] of Map.groupBy(holders, (holder) => holder.partition)) {

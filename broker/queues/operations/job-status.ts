@@ -139,18 +139,21 @@ async function cancelByCustomId(
   frees: boolean,
 ): Promise<JobStatus> {
   const { router } = broker
-  const generatedIds = await jobsWithId(context, broker, ref)
-  const jobs: JobStatus[] = []
-  for (const generated of generatedIds) {
-    const job = await cancelOne(context, broker, { ...parseJobId(generated), offset: 0, id: generated }, false)
-    if (job.state !== 'cancelled' && !(frees && job.state === 'failed')) return job
-    jobs.push(job)
+  const { id: own, rivals, isClaimed, exists } = await jobsWithId(context, broker, ref)
+  if (own === undefined || !exists)
+    throw withOutcome(missingResultError(id, { state: 'unknown', reason: UNKNOWN_ID }) as TidemarkError, 'failed')
+  let job!: JobStatus
+  // After a claim, the rivals are duplicates. They matter only if the id is freed.
+  const ordered = isClaimed ? [own, ...(frees ? rivals : [])] : [...rivals, own]
+  for (const one of ordered) {
+    const status = await cancelOne(context, broker, { ...parseJobId(one), offset: 0, id: one, evenIfUnwritten: one !== own }, false)
+    if (status.state !== 'cancelled' && !(frees && status.state === 'failed')) return status
+    if (one === own) job = status
   }
-  if (jobs[0] === undefined) throw withOutcome(missingResultError(id, { state: 'unknown', reason: UNKNOWN_ID }) as TidemarkError, 'failed')
-  // The holder is last, so that a repeated call finds the others.
-  for (const generated of frees ? generatedIds.toReversed() : [])
-    await router.retry(context, router.failoverMs, () => freeId(broker, ref, parseJobId(generated).token)).catch(indeterminate)
-  return jobs[0]
+  // The job itself is last, so that a repeated call finds the others.
+  for (const one of frees ? [...rivals, own] : [])
+    await router.retry(context, router.failoverMs, () => freeId(broker, ref, parseJobId(one).token)).catch(indeterminate)
+  return job
 }
 
 function indeterminate(error: unknown): never {

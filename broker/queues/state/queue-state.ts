@@ -564,7 +564,9 @@ export class QueueState {
     const isReviewed = before?.review !== undefined && progress?.review === undefined
     if (perKey === (before?.keying?.perKey ?? 0) && isFair === before?.keying?.isFair && !hasOtherHolds && !isReviewed) return
     // A limit has changed or a review has ended, so any ready job may be deliverable now.
-    this.#turns = perKey > 0 || isFair === true ? new KeyTurns((offset, rank) => this.#isDeliverable(offset, rank)) : undefined
+    const isInLane = (offset: number, rank: number, key: number): boolean =>
+      this.job(offset)?.key === key && this.#isDeliverable(offset, rank)
+    this.#turns = perKey > 0 || isFair === true ? new KeyTurns(isInLane) : undefined
     for (const [number, block] of this.#blocks)
       for (const [index, job] of block.entries()) {
         this.#turns?.changed(undefined, job)

@@ -118,7 +118,8 @@ export class JobResolver {
       const selection = { offsets: [], byId: { ids: [id as string] }, omitsResults: true }
       const [target = { offset: request.offset, rejected: [] }] =
         id === undefined ? [] : await this.#resolve(place, selection, this.#waitOf(place, 0))
-      const { offset, token, status: before, rejected }: Target = target
+      const { offset, token, status: found, rejected }: Target = target
+      const before = found?.state === 'unknown' && request.evenIfUnwritten === true && isTimedToken(token) ? undefined : found
       if (before?.state === 'unknown') throw missingResultError(id as string, before) as TidemarkError
       if (before !== undefined && hasEnded(before) && before.cause === undefined) return statusOf(target, before)
       if (offset === undefined) {

@@ -2,8 +2,9 @@
  * Finds the jobs of ids that the queue's state does not have: among the delayed records, and in the part of the log that the queue has not
  * read. It looks in that order, which is the direction in which a record moves, so it cannot miss one in transit.
  */
-import { readLastOffset } from '../../../protocol/records/batch-header.ts'
+import { isTransactionalBatch, readLastOffset, readProducerId } from '../../../protocol/records/batch-header.ts'
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
+import { readMarker } from '../../../protocol/records/control-batch.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type DelayedJobRequest, type DelayedJobResponse } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
 import { tokenOf } from '../../../protocol/jobs/job-headers.ts'
@@ -59,23 +60,40 @@ export class TokenSearch {
     }
     const uncertain = await this.#findDelayed(place, missing().filter(isDelayedToken), isExact, found)
     const wanted = new Set(missing())
-    const [start, likely] = await this.#searchRecent(place, from, wanted, found)
+    const { older, unstable } = await this.#searchRecent(place, from, wanted, found)
+    await this.#search(place, ...unstable, 'uncommitted', wanted, found)
     for (const token of uncertain) if (wanted.delete(token)) found.set(token, 'delayed')
     // The record's timestamp can come from a clock that is behind the one in the token.
-    await this.#search(place, start, likely, 'committed', wanted, found)
+    await this.#search(place, ...older, 'committed', wanted, found)
     return found
   }
 
-  /** Like `find`, but only in the log, and only from the times of the tokens on. It may therefore miss a job. */
+  /**
+   * Like `find`, but only in the log, and only from the times of the tokens on, so it may miss a job. Only a job whose own transaction is
+   * open is `waiting`.
+   */
   async findRecent(place: QueuePlace, tokens: readonly string[]): Promise<Map<string, Whereabouts>> {
     const found = new Map<string, Whereabouts>()
-    await this.#searchRecent(place, 0, new Set(tokens), found)
+    const wanted = new Set(tokens)
+    const { unstable } = await this.#searchRecent(place, 0, wanted, found)
+    /** The found jobs of each producer's open transaction. */
+    const open = new Map<number, Map<string, number>>()
+    for await (const batch of this.#batches(place, ...unstable, 'uncommitted', () => wanted.size + open.size > 0)) {
+      const [producerId, marker] = [readProducerId(batch), readMarker(batch)]
+      if (marker !== undefined) {
+        for (const [token, offset] of marker.committed ? (open.get(producerId) ?? []) : []) found.set(token, offset)
+        open.delete(producerId)
+      } else
+        for (const [token, offset] of await this.#tokensIn(place, batch, ...unstable))
+          if (wanted.delete(token)) (isTransactionalBatch(batch) ? open.getOrInsert(producerId, new Map()) : found).set(token, offset)
+    }
+    for (const jobs of open.values()) for (const token of jobs.keys()) found.set(token, 'waiting')
     return found
   }
 
-  /** Returns the range of offsets from `from` on that it has skipped. */
-  async #searchRecent(place: QueuePlace, from: number, wanted: Set<string>, found: Map<string, Whereabouts>): Promise<[number, number]> {
-    if (wanted.size === 0) return [0, 0]
+  /** Searches the stable part of the log. Returns the offsets from `from` on that it has skipped, before and after that part. */
+  async #searchRecent(place: QueuePlace, from: number, wanted: Set<string>, found: Map<string, Whereabouts>) {
+    if (wanted.size === 0) return { older: [0, 0], unstable: [0, 0] } as const
     const target = { kind: 'timestamp', timestampMs: Math.min(...Array.from(wanted, timeOfToken)) } as const
     const [position] = await lookUpPositions(this.#broker, [{ topic: place.source.name, partition: place.queueId.partition, target }])
     if (position === undefined || TidemarkError.is(position)) throw TidemarkError.from(position)
@@ -83,8 +101,7 @@ export class TokenSearch {
     const start = Math.max(from, logStartOffset)
     const likely = Math.max(start, position.found?.offset ?? stableOffset)
     await this.#search(place, likely, stableOffset, 'committed', wanted, found)
-    await this.#search(place, Math.max(start, stableOffset), highWatermark, 'uncommitted', wanted, found)
-    return [start, likely]
+    return { older: [start, likely], unstable: [Math.max(start, stableOffset), highWatermark] } as const
   }
 
   /** Reads the tokens of records, by offset. Omits deleted records, and has an empty string for a record without a token. */
@@ -137,18 +154,31 @@ export class TokenSearch {
     wanted: Set<string>,
     found: Map<string, Whereabouts>,
   ): Promise<void> {
-    for (let next = from; next < upTo && wanted.size > 0;) {
+    for await (const batch of this.#batches(place, from, upTo, isolation, () => wanted.size > 0))
+      for (const [token, offset] of await this.#tokensIn(place, batch, from, upTo)) {
+        if (isolation === 'committed') this.#remember(place, token, offset)
+        if (wanted.delete(token)) found.set(token, isolation === 'committed' ? offset : 'waiting')
+      }
+  }
+
+  /** Calls `isNeeded` before each read. */
+  async *#batches(place: QueuePlace, from: number, upTo: number, isolation: 'committed' | 'uncommitted', isNeeded: () => boolean) {
+    for (let next = from; next < upTo && isNeeded();) {
       const batches = await readBatches(this.#broker, targetOf(place), next, isolation)
-      for (const batch of batches)
-        for await (const records of decodablePortions(this.#broker.readMemory, batch, { from: next, upTo }))
-          for (const { offset, headers } of records) {
-            const token = tokenOf(headers, place.source.name)
-            if (!isTimedToken(token)) continue
-            if (isolation === 'committed') this.#remember(place, token, offset)
-            if (wanted.delete(token)) found.set(token, isolation === 'committed' ? offset : 'waiting')
-          }
+      yield* batches
       next = batches.length === 0 ? upTo : readLastOffset(batches.at(-1) as Buffer) + 1
     }
+  }
+
+  /** The timed tokens in a batch, with their offsets. */
+  async #tokensIn(place: QueuePlace, batch: Buffer, from: number, upTo: number): Promise<[string, number][]> {
+    const tokens: [string, number][] = []
+    for await (const records of decodablePortions(this.#broker.readMemory, batch, { from, upTo }))
+      for (const { offset, headers } of records) {
+        const token = tokenOf(headers, place.source.name)
+        if (isTimedToken(token)) tokens.push([token, offset])
+      }
+    return tokens
   }
 
   #cached(place: QueuePlace, token: string): number | undefined {

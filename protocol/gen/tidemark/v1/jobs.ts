@@ -97,7 +97,11 @@ export interface CancelJobRequest {
     | string
     | undefined;
   /** If the job is cancelled or has failed, also free its deduplication value, so that another job can replace it. */
-  freeDedupe?: boolean | undefined;
+  freeDedupe?:
+    | boolean
+    | undefined;
+  /** With the id of a delayed or transactional job: also cancel it if its record has not been written yet. */
+  evenIfUnwritten?: boolean | undefined;
 }
 
 /** The job after the request. */
@@ -542,7 +546,15 @@ export const DescribeJobsResponse: MessageFns<DescribeJobsResponse> = {
 };
 
 function createBaseCancelJobRequest(): CancelJobRequest {
-  return { group: "", topic: "", partition: 0, offset: 0, id: undefined, freeDedupe: undefined };
+  return {
+    group: "",
+    topic: "",
+    partition: 0,
+    offset: 0,
+    id: undefined,
+    freeDedupe: undefined,
+    evenIfUnwritten: undefined,
+  };
 }
 
 export const CancelJobRequest: MessageFns<CancelJobRequest> = {
@@ -564,6 +576,9 @@ export const CancelJobRequest: MessageFns<CancelJobRequest> = {
     }
     if (message.freeDedupe !== undefined) {
       writer.uint32(48).bool(message.freeDedupe);
+    }
+    if (message.evenIfUnwritten !== undefined) {
+      writer.uint32(56).bool(message.evenIfUnwritten);
     }
     return writer;
   },
@@ -627,6 +642,14 @@ export const CancelJobRequest: MessageFns<CancelJobRequest> = {
             }
 
             message.freeDedupe = reader.bool();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.evenIfUnwritten = reader.bool();
             continue;
           }
         }
