@@ -71,8 +71,10 @@ it('refuses invalid arguments, and writes nothing', async () => {
   const adding = ['add', 'strict', '-g', 'g']
   for (const [args, cause, input] of [
     [adding, 'either as an argument or with --file', ''],
-    [[...adding, 'a', '--after', ''], 'not a job id', ''],
-    [[...adding, 'a', '--after-file', '-'], 'line 3: "17" is not a job id', `\ufeff${id}\r\r17`],
+    [[...adding, 'a', '--after', ''], 'is empty', ''],
+    [[...adding, 'a', '--id', ''], 'is empty', ''],
+    [[...adding, 'a', '--priority', '256'], 'from 0 to 255', ''],
+    [[...adding, 'a', '--after-file', '-'], 'line 3: "j~17" is not a job id', `\ufeff${id}\r\rj~17`],
     [[...adding, 'a', '--after-file', '-'], 'contains no job ids', '\n'],
     [[...adding, '-f', '-', '--after-file', '-'], 'only one', ''],
     [[...adding, 'a', '--expires', '30'], 'without a unit', ''],
@@ -106,4 +108,16 @@ it('queue run-now, status, retry, cancel and purge take a job from its delay to 
     await job?.retry({ after: '1h' })
   }
   await jobs.return()
+})
+
+it('names a job by its own id, runs it by its priority, and finds it by its key', async () => {
+  await createTopic('orders')
+  for (const value of ['one', 'two']) await add('orders', [value, '-k', 'big'])
+  const id = await add('orders', ['urgent', '--id', 'order 4711', '--priority', '5', '-k', '4711'])
+  expect(await add('orders', ['again', '--id', 'order 4711'])).toBe(id)
+  expect(await json('queue', 'status', 'orders', '-g', 'g', '--id', 'order 4711')).toMatchObject({ state: 'waiting' })
+  expect(await json('queue', 'find', '--key', '4711')).toMatchObject([{ topic: 'orders', id, state: 'waiting', value: 'urgent' }])
+  expect((await cli(['queue', 'stats', 'orders', '-g', 'g', '--by-key'])).stdout).toMatch(/big +2\n4711 +1\n/)
+  expect((await cli(['queue', 'work', 'orders', '-g', 'g', '--fair', '--rate-per-key', '9/s', '-n', '1', '--', 'true'])).code).toBe(0)
+  expect(await json('queue', 'status', id)).toMatchObject({ state: 'completed' })
 })

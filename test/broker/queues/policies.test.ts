@@ -251,6 +251,53 @@ describe('limits.perKey', () => {
   })
 })
 
+describe('turns', () => {
+  function fair(count: number, keyOf: (offset: number) => number, keyIntervalMs?: number): Played {
+    const played = new Played(count, keyOf)
+    played.policy = { ordering: 'none', perKey: 0, isFair: true, keyIntervalMs, scanTarget: count }
+    played.scanCount = 1000
+    return played
+  }
+
+  it('serves no key twice while another waits, whatever the backlogs and the limit of tracked jobs', () =>
+    fc.assert(
+      fc.property(fc.array(fc.integer({ min: 1, max: 40 }), { minLength: 2, maxLength: 5 }), fc.constantFrom(30, 1000), (sizes, max) => {
+        const keys = sizes.flatMap((size, key) => Array<number>(size).fill(key + 1))
+        const played = fair(keys.length, (offset) => keys[offset]!)
+        played.limits.unfinishedMax = max
+        const offsets = drain(played)
+        expect(offsets.toSorted((a, b) => a - b)).toEqual([...keys.keys()])
+        const turns = offsets.map((offset) => offset - keys.indexOf(keys[offset]!))
+        expect(turns).toEqual(turns.toSorted((a, b) => a - b))
+      }),
+    ))
+
+  it('allows no extra start of a key after a failover, and forgets idle keys', () => {
+    const played = fair(6, (offset) => 1 + (offset % 2), 1000)
+    played.wanted.leaseMs = 1e6
+    expect(lease(played)).toEqual([0, 1])
+    played.reload()
+    played.nowMs += 999
+    expect(lease(played)).toEqual([])
+    played.nowMs += 60_000
+    expect(lease(played)).toEqual([2, 3])
+    played.nowMs += 1000
+    played.work('w', 0)
+    expect(played.state.options.keyHolds.all.size).toBe(0)
+  })
+
+  it('offers no job of a paused key that was tracked without its key', () => {
+    let key = 0
+    const played = new Played(2, () => key)
+    played.scanCount = 1000
+    expect(lease(played, 1)).toEqual([0])
+    key = 1
+    played.policy = { ordering: 'none', perKey: 0 }
+    settle(played, 0, { kind: 'return', keyPause: { key, durationMs: 1000 } })
+    expect([lease(played), played.state.available(1, played.nowMs)]).toEqual([[], []])
+  })
+})
+
 describe('the shared state', () => {
   function call(played: Played, request: SharedRequest, turns = new RateTurns()) {
     const { records, response } = decideShared(played.state, request, played.nowMs, turns)

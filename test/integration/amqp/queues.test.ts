@@ -36,6 +36,15 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       await expect.poll(() => bodiesOf(rest)).toEqual(['0*', '2*', ...numbered(2497, 3)])
     })
 
+    it('delivers by priority up to x-max-priority, also after a requeue', async () => {
+      const { channel, other, queue } = await declare({ maxPriority: 5 })
+      await send(channel, queue, numbered(30))
+      for (const [body, priority] of Object.entries({ a: 1, b: 5, c: 200 })) await send(channel, queue, [body], { priority })
+      other.nack((await other.get(queue)) as Message)
+      await other.checkQueue(queue)
+      expect(await drain(other, queue)).toEqual(['b*', 'c', 'a', ...numbered(30)])
+    })
+
     it('runs a retry loop through a queue with a TTL and no consumer', async () => {
       const { channel, queue } = await declare(deadLettersTo(`wait-${durable}`))
       await channel.assertQueue(`wait-${durable}`, { durable, messageTtl: 20, ...deadLettersTo(queue) })

@@ -77,6 +77,22 @@ it('advances the rate limit of a queue', async () => {
   expect(count).toBe(4)
 })
 
+it('expires jobs, and ends the deduplication window', async () => {
+  const { node, queue } = await start()
+  const overdue = await queue.add('overdue', { expires: '1h' })
+  await queue.add('first', { dedupe: 'x' })
+  await node.advanceTime('4m')
+  await queue.add('duplicate', { dedupe: 'x' })
+  await node.advanceTime('1h')
+  await queue.add('in time', { expires: '1m' })
+  const last = await queue.add('after the window', { dedupe: 'x' })
+  const started: string[] = []
+  void queue.work(({ value }) => void started.push(String(value)))
+  await queue.result(last)
+  expect(started).toEqual(['first', 'in time', 'after the window'])
+  await expect(queue.result(overdue)).rejects.toThrow(/overdue/)
+})
+
 it('retries a webhook through its backoffs and its open circuit breaker', async () => {
   const { node, tm, producer } = await start()
   let count = 0

@@ -21,8 +21,10 @@ it.for(TOPOLOGIES)(
       await page.keyboard.press('Enter')
     }
     for (const label of ['Waiting for dependencies', 'Duplicates']) await page.getByText(label, { exact: true }).waitFor()
-    await show('17')
+    await show('j~17')
     await page.getByText('This is not a job id').waitFor()
+    await show('17')
+    await page.getByText('No job of this queue has this id').waitFor()
     await show(` ${duplicate} `)
     const job = page.getByRole('region', { name: 'Job', exact: true })
     await job.getByText('And 3 more').waitFor()
@@ -39,5 +41,14 @@ it.for(TOPOLOGIES)(
     expect((await parts.status(part)).state).toBe('cancelled')
     await show(duplicate)
     await job.getByText('failed', { exact: true }).waitFor()
+
+    await joins.add('reminder', { id: '<b>4711', key: 'ü', delay: '1d' })
+    await show('<b>4711')
+    await job.getByText('delayed', { exact: true }).waitFor()
+    await page.evaluate(() => void (location.hash = '#/queues?tab=jobs'))
+    await page.getByLabel('Key', { exact: true }).fill('ü')
+    await page.keyboard.press('Enter')
+    await page.getByRole('link', { name: 'delayed record' }).click()
+    await job.getByText('delayed', { exact: true }).waitFor()
   },
 )

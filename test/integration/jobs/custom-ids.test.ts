@@ -45,6 +45,20 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect([await queue.result('a'), await queue.result('b')]).toEqual(['NOW 2', 'LATER 2'])
   })
 
+  it('keeps a job that is behind the open transaction of another producer', async () => {
+    const { tm } = shared()
+    const queue = await newQueue(shared(), 'behind', { partitions: 2 })
+    const addBehind = async (tx): Promise<void> => {
+      await tx.add(queue, 'open', { partition: 0 })
+      await expect.poll(() => endOffsetOf(tm, 'behind')).toBe(1)
+      await queue.add('plain', { id: 'a', partition: 0 })
+      await tm.transaction((inner) => inner.add(queue, 'committed', { id: 'b', partition: 0 }))
+      for (const id of ['a', 'b']) await queue.add('later', { id, partition: 1 })
+    }
+    await tm.transaction(addBehind, { bufferBytes: 1 })
+    expect(await tm.admin.offsets('behind')).toMatchObject([{}, { highWatermark: 0n }])
+  })
+
   it('names a job for cancel, retry and after, in its own queue and in others', async () => {
     const { tm } = shared()
     const [queue, other] = [await newQueue(shared(), 'named', { partitions: 2 }), await newQueue(shared(), 'following')]

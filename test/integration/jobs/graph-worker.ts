@@ -10,7 +10,7 @@ const queueOf = (topic: string) => tm.queue(topic, { group: 'g', results: 'strin
 function work(topic: string, dependencies: string): Promise<void> {
   const run = async (job: RunningJob<Buffer, Buffer>): Promise<string> => {
     const states = await Promise.all(job.after.map(async (id) => (await queueOf(dependencies).status(id)).state))
-    appendFileSync(log, `${JSON.stringify({ name: String(job.value), id: job.id, states })}\n`)
+    appendFileSync(log, `${JSON.stringify({ name: String(job.value), id: job.id, place: `${job.partition} ${job.offset}`, states })}\n`)
     await sleep(100)
     return [job.id, ...(await job.resultsOf(queueOf('parts')))].join()
   }

@@ -48,7 +48,7 @@ function spawnWorker({ nodes }: SecuredProcesses, token: string, log: string): (
   return kill
 }
 
-function runsIn(log: string): { readonly name: string; readonly id: string; readonly states: readonly string[] }[] {
+function runsIn(log: string): { readonly name: string; readonly id: string; readonly place: string; readonly states: readonly string[] }[] {
   return readFileSync(log, 'utf8')
     .split('\n')
     .slice(0, -1)
@@ -94,6 +94,17 @@ async function startArchivedCluster(directory: string) {
   return { original, settings, token }
 }
 
+/** Adds an id twenty times at once, with different keys. */
+function addTwenty(tm: Tidemark, id: string): Promise<string[]> {
+  return Promise.all(times(20, (at) => textQueue(tm, 'parts').add(id, { id, key: `k${at}`, priority: at % 2 })))
+}
+
+async function checkRanOnce(tm: Tidemark, ids: readonly string[], log: string): Promise<void> {
+  for (const id of ids) await textQueue(tm, 'parts').result(id)
+  const runs = runsIn(log).filter(({ name }) => ids.includes(name))
+  expect(new Set(runs.map(({ name, place }) => `${name} ${place}`)).size).toBe(ids.length)
+}
+
 it('no duplicate runs, no job starts before its dependencies, and none stays blocked', { timeout: 300_000 }, async () => {
   const directory = await place.directory()
   const log = join(directory, 'runs')
@@ -110,13 +121,17 @@ it('no duplicate runs, no job starts before its dependencies, and none stays blo
     const runCount = runsIn(log).length
     graphs.push(...(await submitAll(0)))
     await eventually(async () => expect(runsIn(log).length).toBeGreaterThan(runCount))
-    const [duplicates] = await Promise.all([submitAll(1), node.stop('SIGKILL'), killWorker()])
+    const [duplicates] = await Promise.all([submitAll(1), addTwenty(tm, `order ${round}`), node.stop('SIGKILL'), killWorker()])
     graphs.push(...duplicates)
     killWorker = spawnWorker(original, token, log)
     node.launch()
     await node.untilReady()
     await eventually(async () => expect(await outOfSync(original.tm)).toEqual([]))
   }
+  const orders = times(4, (round) => `order ${round}`)
+  await original.tm.admin.growTopic('parts', 4, { force: true })
+  await Promise.all(orders.map((id) => addTwenty(tm, id)))
+  await checkRanOnce(tm, orders, log)
   await check(tm, graphs, log)
   await original.tm.admin.archive.createPoint()
   const lost = await Promise.all(times(3, (at) => submit(tm, 200 + at, 0, [gate])))
@@ -132,6 +147,8 @@ it('no duplicate runs, no job starts before its dependencies, and none stays blo
     await job.ack('open')
     break
   }
+  await Promise.all([...orders, 'order 4'].map((id) => addTwenty(next, id)))
+  await checkRanOnce(next, [...orders, 'order 4'], log)
   await check(next, [...graphs, ...gated, ...again], log)
   const parts = textQueue(next, 'parts')
   for (const id of lost.flatMap((graph) => graph.parts))

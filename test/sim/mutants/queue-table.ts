@@ -53,8 +53,8 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     id: 'Q07',
     what: 'a job is delivered while an earlier job with its key is unfinished',
     file: 'broker/queues/state/queue-state.ts',
-    find: "        if (isWithinLimit === undefined && job.key !== 0 && this.#offsetsByKey.get(job.key)?.[0] !== offset) return 'forget'\n",
-    replace: '',
+    find: '!this.isOrderedByKey || this.#offsetsByKey.get(job.key)?.[0] === offset',
+    replace: 'true',
   },
   {
     id: 'Q08',
@@ -122,8 +122,8 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     id: 'Q16',
     what: 'a new job overtakes the backlog of its key',
     file: 'broker/queues/state/intake.ts',
-    find: 'else if (backlog !== undefined) draft',
-    replace: 'else if (backlog !== undefined && draft.trackedCountOf(key) > 1) draft',
+    find: 'else if (backlog !== undefined) {',
+    replace: 'else if (backlog !== undefined && draft.trackedCountOf(key) > 1) {',
     tests: ['test/broker/queues/intake.test.ts'],
   },
   {
@@ -136,9 +136,9 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q31',
     what: 'a key gets one more lease than its limit allows',
-    file: 'broker/queues/limits/key-limits.ts',
-    find: 'return count < this.perKey',
-    replace: 'return count <= this.perKey',
+    file: 'broker/queues/limits/key-turns.ts',
+    find: 'return room > 0',
+    replace: 'return room >= 0',
     tests: ['test/broker/queues/policies.test.ts'],
   },
   {

@@ -1,4 +1,4 @@
-/** `limits.concurrency` and `RateLimited` while nodes and workers fail. */
+/** Limits, priorities and `RateLimited` while nodes and workers fail. */
 import { describe, expect, it, vi } from 'vitest'
 import { type Job, RateLimited, type WorkOptions } from '../../../client/index.ts'
 import { play, type Scenario } from './scenario.ts'
@@ -23,11 +23,17 @@ async function crewOf(s: Scenario, jobCount = 4000) {
     return s.cluster.run(producer.send('wide', records))
   }
   await send(jobCount)
-  const crew = { send, hire, runningCount: 0, peakCount: 0, starts: [] as { atMs: number; partition: number; attempt: number }[] }
+  const crew = {
+    send,
+    hire,
+    runningCount: 0,
+    peakCount: 0,
+    starts: [] as { atMs: number; partition: number; attempt: number; key: string }[],
+  }
   function hire(options: WorkOptions, workMs: () => number) {
     const { tm, process } = s.cluster.openClient()
-    const handler = async ({ partition, attempt }: Job<Buffer, Buffer>): Promise<void> => {
-      crew.starts.push({ atMs: s.cluster.time.nowMs, partition, attempt })
+    const handler = async ({ partition, attempt, key }: Job<Buffer, Buffer>): Promise<void> => {
+      crew.starts.push({ atMs: s.cluster.time.nowMs, partition, attempt, key: String(key) })
       const ms = workMs()
       crew.peakCount = Math.max(crew.peakCount, ++crew.runningCount)
       await new Promise<void>((resolve) => void process.timers.after(ms, resolve))
@@ -133,6 +139,46 @@ describe('limits.concurrency', () => {
       expect(new Set(crew.starts.map(({ partition }) => partition)).size).toBe(PARTITIONS)
     }),
   )
+})
+
+describe('limits.ratePerKey', () => {
+  it('is exceeded by at most one slot in any minute, while every node is killed in turn', () =>
+    play({}, async (s) => {
+      const crew = await crewOf(s, 0)
+      const records = Array.from({ length: 400 }, (_, at) => ({ key: `k${at % 4}`, value: '', partition: at % 2 }))
+      await s.cluster.run(s.cluster.openClient().tm.producer().send('wide', records))
+      for (let count = 0; count < 2; count++) crew.hire({ concurrency: 4, limits: { ratePerKey: '1/s' } }, () => 10)
+      for (const node of s.cluster.nodes) {
+        await s.advance(18_000)
+        node.kill()
+        await s.advance(4000)
+        if (!node.isUp) node.start()
+      }
+      for (const starts of Map.groupBy(crew.starts, ({ key }) => key).values()) {
+        const inMinute = starts.map(({ atMs }) => starts.filter((other) => other.atMs >= atMs && other.atMs < atMs + 60_000).length)
+        expect(Math.max(...inMinute)).toBeGreaterThan(50)
+        expect(Math.max(...inMinute)).toBeLessThanOrEqual(61)
+      }
+      expect(new Set(crew.starts.map(({ key }) => key)).size).toBe(4)
+    }))
+})
+
+describe('priorities', () => {
+  it('overtake a backlog after a restart, and a failover runs no finished job again', () =>
+    play({}, async (s) => {
+      const crew = await crewOf(s, 0)
+      await crew.send(300, 0)
+      const urgent = { key: 'urgent', value: '', partition: 0, headers: { 'tidemark-job-priority': '1' } }
+      await s.cluster.run(s.cluster.openClient().tm.producer().send('wide', [urgent, urgent]))
+      await restartAll(s)
+      crew.hire({ limits: { concurrency: 1 } }, () => (crew.starts.length < 5 ? 1000 : 0))
+      await until(s, () => crew.starts.length === 4)
+      await restartAll(s)
+      await crew.send(1, 0)
+      await until(s, () => crew.starts.length >= 303)
+      await s.advance(2000)
+      expect(crew.starts.flatMap(({ key }, at) => (key === 'urgent' ? at : []))).toEqual([0, 1])
+    }))
 })
 
 describe('RateLimited', () => {

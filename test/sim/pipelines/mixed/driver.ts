@@ -6,6 +6,7 @@ import { MIRROR } from '../mirrors/clusters.ts'
 import type { Verdict } from '../verdict.ts'
 import { Application } from './application.ts'
 import { Auditor } from './auditor.ts'
+import { JOBS, Jobs } from './jobs.ts'
 import { LEDGER, Model, TABLE } from './model.ts'
 import type { Step } from './plan.ts'
 import { DELAY_PREFIX, Queues } from './queues.ts'
@@ -19,6 +20,7 @@ export class MixedDriver {
   readonly #model: Model
   readonly #auditor: Auditor
   readonly #chance: Chance
+  readonly #jobs: Jobs | undefined
   #primary: Site
   #standby: Site | undefined
   #queues: Queues | undefined
@@ -31,6 +33,7 @@ export class MixedDriver {
     this.#model = new Model(world.clock.time, verdict)
     this.#auditor = new Auditor(world, this.#model, verdict)
     this.#chance = streamOf(world.clock.seed, 'steps')
+    this.#jobs = world.plan.hasJobs ? new Jobs(world, verdict) : undefined
   }
 
   async run(): Promise<void> {
@@ -42,9 +45,11 @@ export class MixedDriver {
       await clock.run(admin.createTopic(TABLE, { partitions: 1, configs: COMPACTION }))
       this.#auditor.topics.push(TABLE)
     }
+    if (plan.hasJobs) await clock.run(admin.createTopic(JOBS, { partitions: 2 }))
     await this.#startApplication()
     for (const step of plan.steps) {
       clock.trace.say('step', step)
+      if (this.#jobs) for (let count = 0; count < 3; count++) this.#application.inBackground(this.#jobs.add())
       await this.#steps[step]()
       await clock.advance(between(this.#chance, 0, pick(this.#chance, [20, 200, 1000])))
     }
@@ -82,8 +87,9 @@ export class MixedDriver {
   }
 
   /** The application resumes its writes as soon as it can. After a promotion, it needs new queues. */
-  async #startApplication(): Promise<void> {
+  async #startApplication(keptMs = 0): Promise<void> {
     const [world, site] = [this.#world, this.#primary]
+    this.#jobs?.start(site, keptMs)
     if (this.#queues !== undefined) this.#queues.site = site
     else if (world.has('length limits') || world.has('expiry')) {
       const queues = (this.#queues = new Queues(world, site, this.#model, this.#verdict))
@@ -139,8 +145,9 @@ export class MixedDriver {
   async #restorePrimary(): Promise<void> {
     if (this.#standby !== undefined) this.#world.destroy(this.#standby)
     this.#standby = undefined
-    this.#primary = await this.#restore(this.#primary, 'primary')
-    await this.#startApplication()
+    const lost = this.#primary
+    this.#primary = await this.#restore(lost, 'primary')
+    await this.#startApplication(lost.pointRequestedMs)
   }
 
   async #restoreStandby(lost: Site): Promise<void> {
@@ -193,6 +200,7 @@ export class MixedDriver {
     application.endAll()
     await world.until('the operations of the clients end', () => application.pendingCount === 0)
     await this.#auditor.checkPrimary(primary)
+    await this.#jobs?.audit()
     await this.#queues?.audit(world.has('full disks') && this.#chance() < 0.6)
     primary.repair()
     if (this.#standby !== undefined) await this.#auditor.checkStandby(this.#standby, primary)

@@ -61,6 +61,8 @@ export interface MixedPlan {
   /** Whether `limited` has a dead-letter exchange. */
   readonly keepsDropped: boolean
   readonly steps: readonly Step[]
+  /** Whether jobs with custom ids are added between the steps. */
+  readonly hasJobs?: boolean
 }
 
 const STEP_COUNT = 30
@@ -75,6 +77,7 @@ export function mixedPlanOf(seed: number): MixedPlan {
     lengthMax: pick(chance, [5, 30, 100]),
     keepsDropped: chance() < 0.5,
     steps: stepsOf(chance, features),
+    ...(seed % 10 === 2 && { hasJobs: true }),
   }
 }
 
