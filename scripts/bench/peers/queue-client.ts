@@ -219,8 +219,8 @@ async function openBullmqOneAtATime(port: number, awaitsResult: boolean): Promis
   }
 }
 
-/** Every job is added twice with the same deduplication id. */
-async function openTidemarkDeduplicated(port: number): Promise<Run> {
+/** Adds every job `copies` times, with the same deduplication id or custom id. */
+async function openTidemarkUnique(port: number, copies: number, optionsOf: (id: string) => object): Promise<Run> {
   const { connect } = await import('../../../client/index.ts')
   const tm = await connect(`127.0.0.1:${port}`)
   return async (name, count) => {
@@ -230,7 +230,8 @@ async function openTidemarkDeduplicated(port: number): Promise<Run> {
     const stop = new AbortController()
     const working = times(WORKERS / 10, () => queue.work(done, { concurrency: JOBS_EACH * 10, signal: stop.signal }))
     let added = 0
-    await sendAll(2 * count, (some) => Promise.all(times(some, () => queue.add(VALUE, { dedupe: `id-${added++ >> 1}` }))))
+    const add = () => queue.add(VALUE, optionsOf(`id-${Math.floor(added++ / copies)}`))
+    await sendAll(copies * count, (some) => Promise.all(times(some, add)))
     await all
     stop.abort()
     await Promise.all(working)
@@ -238,7 +239,7 @@ async function openTidemarkDeduplicated(port: number): Promise<Run> {
   }
 }
 
-async function openBullmqDeduplicated(port: number): Promise<Run> {
+async function openBullmqUnique(port: number, copies: number, optionsOf: (id: string) => object): Promise<Run> {
   const { Queue, Worker } = await import('bullmq')
   const connection = { host: '127.0.0.1', port, maxRetriesPerRequest: null }
   const data = { value: VALUE.toString('latin1') }
@@ -248,8 +249,8 @@ async function openBullmqDeduplicated(port: number): Promise<Run> {
     const workers = times(WORKERS / 10, () => new Worker(name, async () => {}, { connection, concurrency: JOBS_EACH * 10 }))
     for (const worker of workers) worker.on('completed', done)
     let added = 0
-    const job = () => ({ name: 'job', data, opts: { deduplication: { id: `id-${added++ >> 1}`, ttl: 300_000 } } })
-    await sendAll(2 * count, (some) => queue.addBulk(times(some, job)))
+    const job = () => ({ name: 'job', data, opts: optionsOf(`id-${Math.floor(added++ / copies)}`) })
+    await sendAll(copies * count, (some) => queue.addBulk(times(some, job)))
     await all
     await Promise.all([...workers, queue].map((one) => one.close()))
     check()
@@ -297,8 +298,10 @@ async function openBullmqFanIn(port: number): Promise<Run> {
 }
 
 const LIBRARIES = {
-  'tidemark-deduplicated': openTidemarkDeduplicated,
-  'bullmq-deduplicated': openBullmqDeduplicated,
+  'tidemark-deduplicated': (port: number) => openTidemarkUnique(port, 2, (dedupe) => ({ dedupe })),
+  'bullmq-deduplicated': (port: number) => openBullmqUnique(port, 2, (id) => ({ deduplication: { id, ttl: 300_000 } })),
+  'tidemark-ids': (port: number) => openTidemarkUnique(port, 1, (id) => ({ id })),
+  'bullmq-ids': (port: number) => openBullmqUnique(port, 1, (jobId) => ({ jobId })),
   'tidemark-fan-in': openTidemarkFanIn,
   'bullmq-fan-in': openBullmqFanIn,
   tidemark: openTidemark,

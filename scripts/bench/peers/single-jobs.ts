@@ -1,7 +1,7 @@
 /**
  * Compares tidemark and BullMQ with one job in flight, both with fsync: adding a job, and adding one and awaiting its result. It also
  * measures that round trip in awaited adds, on one node and on three. `--quick` runs only these, with a short fixed warm-up. It then
- * compares deduplicated jobs and a fan-in, which `--job-options` selects alone.
+ * compares custom ids, deduplicated jobs and a fan-in, which `--job-options` selects alone.
  *
  *   node scripts/run.mjs scripts/bench/peers/single-jobs.ts [--quick | --job-options] [--rounds 5] [--no-build] [--json out.json] [--publish]
  *
@@ -28,6 +28,7 @@ const QUICK_WARM_ROUNDS = { node: 2, cluster: 8 }
 
 /** `jobs` is the size of a round, which takes one or two seconds. */
 const OPTION_WORKLOADS = [
+  { kind: 'ids', name: 'add jobs with custom ids, and run them', jobs: 10_000, atLeast: 2 },
   { kind: 'deduplicated', name: 'add every job twice with a deduplication id, and run it once', jobs: 10_000, atLeast: 2 },
   { kind: 'fan-in', name: 'run 10,000 jobs and one that joins their results', jobs: 10_000, atLeast: 2 },
 ] as const
