@@ -75,7 +75,8 @@ export function qualifiedId(queue: QueueRef, id: unknown): string {
 }
 
 export function digestOfId(customId: string): Buffer {
-  return hash('sha256', customId, 'buffer')
+  // A pooled buffer is several times cheaper than the one that `hash` would allocate.
+  return Buffer.from(hash('sha256', customId, 'binary'), 'binary')
 }
 
 export function newCustomToken(random: Random, customId: string, timeMs: number, isDelayed: boolean): string {

@@ -278,7 +278,7 @@ export class Draft {
     this.#progress.startOffset = Math.min(this.#progress.startOffset, offset, this.#progress.recheck?.offset ?? offset)
   }
 
-  /** The offsets of the next `max` jobs that can be leased, in ascending order. */
+  /** The offsets of the next `max` jobs that can be leased: in the order of their turns in a fair queue, and otherwise ascending. */
   available(max: number): number[] {
     const state = this.#state
     const known = state.available(max, this.nowMs).filter((offset) => isAvailable(this.job(offset)))
@@ -294,7 +294,8 @@ export class Draft {
       const jobs = offsets.map((offset) => ({ offset, key: keyAt(offset), rank: rankOf(offset, this.job(offset)) }))
       offsets = state.turns.sort(jobs).filter((offset) => mayStart(keyAt(offset)))
     }
-    return offsets.slice(0, max).sort((a, b) => a - b)
+    // A worker starts the jobs of a response in its order, which could put many of one key before the turns of the others.
+    return this.#progress.keying?.isFair === true ? offsets.slice(0, max) : offsets.slice(0, max).sort((a, b) => a - b)
   }
 
   records(): QueueRecord[] {

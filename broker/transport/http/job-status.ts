@@ -138,11 +138,13 @@ async function withStatus(
 function jobOf(topic: string, fields: Partial<Record<keyof typeof JOB, unknown>>): CancelJobRequest {
   const { id, group } = fields
   if (id !== undefined) {
-    const isOwn = typeof group === 'string' && typeof id === 'string' && !id.startsWith('j~')
-    if (isOwn) validateGroupId(group)
-    const qualified = isOwn ? qualifiedId({ topic, group }, id) : id
+    const hasGroup = typeof group === 'string'
+    if (hasGroup) validateGroupId(group)
+    else if (typeof id === 'string' && !id.startsWith('j~'))
+      throw invalidRequest(`${JSON.stringify(id)} is not a job id that add has returned; with your own id, also send group`)
+    const qualified = hasGroup ? qualifiedId({ topic, group }, id) : id
     const job = queueRefOf(qualified)
-    if (((isOwn ? undefined : group) ?? fields.partition ?? fields.offset) !== undefined)
+    if ((group ?? job.group) !== job.group || (fields.partition ?? fields.offset) !== undefined)
       throw invalidRequest('send either id, or group, partition and offset')
     if (job.topic !== topic) throw invalidRequest(`the job belongs to topic ${job.topic}, but the path names ${topic}`)
     return { topic, group: job.group, partition: job.partition ?? 0, offset: 0, id: qualified as string }

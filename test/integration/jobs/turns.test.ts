@@ -49,7 +49,6 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   })
 
   it.each([
-    ['fair', { fair: true, limits: { concurrency: 1 } }],
     ['per-key', { limits: { perKey: 1, rate: '500/s' } }],
     ['rate-per-key', { limits: { ratePerKey: '1000/s', concurrency: 1 } }],
   ])("starts each small key within one turn behind a large key's backlog (%s)", async (name, options) => {
@@ -58,6 +57,14 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const worker = startWorker(queue, options)
     await Promise.all(ids.map((id) => queue.result(id)))
     expect(worker.started.lastIndexOf('small')).toBeLessThanOrEqual(20)
+  })
+
+  it('delivers the jobs of one response in the order of their turns', async () => {
+    const queue = await backlogged('fair')
+    await Promise.all(times(20, (at) => queue.add('small', { key: `k${at}` })))
+    const values: unknown[] = []
+    for await (const { value } of queue.receive({ fair: true, max: 100 })) if (values.push(value) === 22) break
+    expect(values).toEqual(['big', ...times(20, () => 'small'), 'big'])
   })
 
   it('gives a lone key every slot of a fair worker', async () => {
