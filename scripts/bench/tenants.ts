@@ -91,12 +91,15 @@ interface Growth {
 async function grow(items: string, fullCount: number, { queue, node, optionsOf, lookUp }: Growth): Promise<void> {
   let [added, tenthMs] = [0, 0]
   for (const count of [(fullCount * share) / 10, fullCount * share]) {
-    for (let running: Promise<unknown> = Promise.resolve(); added < count;) {
-      const ids = await Promise.all(Array.from({ length: Math.min(STEP, count - added) }, () => queue.add('job', optionsOf(added++))))
+    let running: Promise<unknown> = Promise.resolve()
+    for (let from = added; from < count; from += STEP) {
+      const length = Math.min(STEP, count - from)
+      const ids = await Promise.all(Array.from({ length }, (_, at) => queue.add('job', optionsOf(from + at))))
       await running
       running = queue.result(ids.at(-1) as string)
-      if (added === count) await running
     }
+    await running
+    added = count
     const mib = Math.round((await heapKib(node)) / 1024)
     const lookUpAll = async (): Promise<void> => {
       for (let done = 0; done < LOOKUPS; done++) await lookUp(count)

@@ -1,6 +1,6 @@
 /** The `id` option of `add`. */
 import { describe, expect, it } from 'vitest'
-import { Reject } from '../../../client/index.ts'
+import type { Transaction } from '../../../client/index.ts'
 import { TOPOLOGIES, shareCluster } from '../topologies.ts'
 import { endOffsetOf, failureOf, newQueue, startFailingWorker, startWorker, textQueue, times } from './job-support.ts'
 
@@ -48,7 +48,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   it('keeps a job that is behind the open transaction of another producer', async () => {
     const { tm } = shared()
     const queue = await newQueue(shared(), 'behind', { partitions: 2 })
-    const addBehind = async (tx): Promise<void> => {
+    const addBehind = async (tx: Transaction): Promise<void> => {
       await tx.add(queue, 'open', { partition: 0 })
       await expect.poll(() => endOffsetOf(tm, 'behind')).toBe(1)
       await queue.add('plain', { id: 'a', partition: 0 })
@@ -83,7 +83,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   it('frees the id of an aborted transaction, of a purged job, and of a cancellation that asks for it', async () => {
     const { tm } = shared()
     const queue = await newQueue(shared(), 'freed', { partitions: 2 })
-    const abort = async (tx): Promise<void> => {
+    const abort = async (tx: Transaction): Promise<void> => {
       await tx.add(queue, 'aborted', { id: 'a' })
       await expect.poll(() => endOffsetOf(tm, 'freed')).toBe(1)
       throw new Error('abort')
@@ -106,7 +106,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   it('keeps an id while its outcome is kept, after its record is deleted, and frees it afterwards', async () => {
     const { tm } = shared()
     const queue = await newQueue(shared(), 'kept')
-    const worker = startWorker(queue, {}, ({ value }) => (value === 'bad' ? Promise.reject(new Reject('no')) : undefined))
+    const worker = startWorker(queue)
     await queue.result(await queue.add('one', { id: 'a' }))
     await expect.poll(() => endOffsetOf(tm, 'kept.g.results')).toBe(1)
     await tm.admin.deleteRecords('kept', 0, 1)
@@ -122,7 +122,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const send = async (path: string, body?: object) => {
       const init = body && { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) }
       const response = await cluster.fetch(`/queues/web/${path}`, init)
-      return { status: response.status, ...(await response.json()) }
+      return { status: response.status, ...((await response.json()) as object) }
     }
     const jobs = [{ id: 'a&b' }, { id: 'a&b' }, { id: 'c', delay: '1h' }].map((job, value) => ({ ...job, value }))
     expect(await send('add', { group: 'g', jobs })).toMatchObject({ jobs: jobs.map(({ id }) => ({ id: queue.idOf(id) })) })

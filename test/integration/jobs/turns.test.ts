@@ -94,7 +94,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await failure({ limits: { rate: '1/s', ratePerKey: '2/s' } })).toMatch(/^USAGE.*ratePerKey .* is higher than limits.rate/)
     expect(await failure({ fair: false, limits: { perKey: 1 } })).toMatch(/^USAGE.*keys always take turns/)
     expect(await failure({ limits: { ratePerKey: 5 } })).toMatch(/^USAGE.*limits.ratePerKey is 5/)
-    expect(() => new RateLimited('1s', { scope: 'tenant' })).toThrow(/scope/)
+    expect(() => new RateLimited('1s', { scope: 'tenant' as never })).toThrow(/scope/)
   })
 
   it("finds a key's jobs in each state across queues, and names the largest backlogs", async () => {
@@ -110,7 +110,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       if (value === 'failed') throw new Reject('declined')
       return value === 'running' ? new Promise(() => {}) : undefined
     })
-    await Promise.all([orders.result(done), expect.poll(() => worker.started).toContain('running')])
+    await orders.result(done)
+    await expect.poll(() => worker.started).toContain('running')
     const find = async (options = {}) => (await tm.admin.queues.find({ key: '4711', ...options })).map(({ id, state }) => `${state} ${id}`)
     const expected = [`delayed ${delayed}`, `failed ${failed}`, `running ${running}`, `waiting ${waiting}`, `waiting ${blocked}`]
     await expect.poll(async () => (await find()).sort()).toEqual(expected)

@@ -85,7 +85,7 @@ export class Workers {
       await sleep(plan.runMs, process.timers, signal)
       if (plan.isRateLimited && number === 1) {
         run.isRateLimited = true
-        throw new RateLimited(PAUSE_MS, { scope: plan.pauseScope })
+        throw new RateLimited(PAUSE_MS, { scope: plan.pauseScope ?? 'queue' })
       }
       if (plan.handler === 'rejects' && submission.retry === undefined) {
         submission.rejection ??= { partition: job.partition, offset: Number(job.offset), atMs: time.nowMs }

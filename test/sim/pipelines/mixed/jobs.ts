@@ -2,7 +2,6 @@
 import type { Tidemark } from '../../../../client/index.ts'
 import { type Chance, pick, streamOf } from '../../../support/random.ts'
 import '../../job-modules.ts'
-import { must } from '../../oracles.ts'
 import { openQueue } from '../jobs/outcome.ts'
 import type { Verdict } from '../verdict.ts'
 import type { Site, World } from './site.ts'
@@ -75,8 +74,7 @@ export class Jobs {
 
   async #checkResult(id: string): Promise<void> {
     const value = await openQueue(this.#tm, JOBS).result(id, { onWarning() {} })
-    const known = this.#known.get(id)
-    must(known !== undefined, `${id} was not added`)
+    const known = this.#known.get(id) as Known
     known.result ??= { value, atMs: this.#world.clock.time.nowMs }
     if (value === 'again' || value !== known.result.value || value !== (this.#ran.get(id) ?? value))
       this.#verdict.fail('id-names-other-job', `${id} has the result ${value}, expected ${this.#ran.get(id) ?? known.result.value}`)
