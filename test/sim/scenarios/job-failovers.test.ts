@@ -25,7 +25,7 @@ describe('an unclean election that loses a job', () => {
       { nodeCount: 5, controllerCount: 3, replicas: 2, configs: { 'min.insync.replicas': '1' }, queues: { unfinished: 1 } },
       async (s, jobs) => {
         await s.place(4, 5)
-        const kill = jobs.work()
+        const kill = jobs.work(TOPIC, async ({ value }) => (value === 'fills the queue' ? new Promise(() => {}) : undefined))
         await jobs.result(await jobs.add('kept', P0))
         await s.until('the results topic exists', () => [...s.cluster.image.topics.keys()].some((name) => name.endsWith('.results')))
         for (const { name, partitions } of s.cluster.image.topics.values())
@@ -52,10 +52,10 @@ describe('an unclean election that loses a job', () => {
     ({ isAdmitted, partition }) =>
       withLoss(async (s, jobs, lose) => {
         const after = [await jobs.add('never runs', {}, PARTS)]
-        if (!isAdmitted) await jobs.add('fills the queue', { ...P0, after })
+        if (!isAdmitted) await jobs.add('fills the queue', P0)
         const lost = await jobs.add('lost', { ...FIRST, after })
         await s.until('the id is claimed', () => jobs.options(-2)?.claimCount === 1)
-        await jobs.untilBlocked(1)
+        await jobs.untilBlocked(Number(isAdmitted))
         await lose()
         for (const value of ['other 1', 'other 2']) await jobs.add(value, P0)
         const again = await jobs.add('again', { ...FIRST, partition })
@@ -113,7 +113,7 @@ describe('an unclean election that loses a job', () => {
 
   it('fails its dependents, although the partition stays shorter than it was', () =>
     withLoss(async (_, jobs, lose) => {
-      await jobs.add('fills the queue', { ...P0, after: [await jobs.add('never runs', {}, PARTS)] })
+      await jobs.add('fills the queue', P0)
       const lost = await jobs.add('lost', P0)
       const dependent = await jobs.add('dependent', { partition: 1, after: [lost] })
       await lose()

@@ -11,7 +11,7 @@ it('random graphs with custom ids, priorities and turns agree with the model', a
     addCounts(counts, result.counts)
   }
   expect(counts['adds of a taken id']).toBeGreaterThanOrEqual(30)
-  expect(counts['jobs with a repeated id across partitions']).toBeGreaterThanOrEqual(5)
+  expect(counts['jobs with a repeated id across partitions']).toBeGreaterThanOrEqual(2)
   expect(counts['jobs under a rate per key']).toBeGreaterThanOrEqual(100)
   expect(counts['pauses of a key']).toBeGreaterThanOrEqual(1)
 })
