@@ -288,12 +288,12 @@ describe('turns', () => {
 
   it('offers no job of a paused key that was tracked without its key', () => {
     let key = 0
-    const played = new Played(2, () => key)
+    const played = new Played(3, (offset) => (offset === 0 ? 0 : key))
     played.scanCount = 1000
-    expect(lease(played, 1)).toEqual([0])
+    expect(lease(played, 2)).toEqual([0, 1])
     key = 1
     played.policy = { ordering: 'none', perKey: 0 }
-    settle(played, 0, { kind: 'return', keyPause: { key, durationMs: 1000 } })
+    settle(played, 1, { kind: 'return', keyPause: { key, durationMs: 1000 } })
     expect([lease(played), played.state.available(1, played.nowMs)]).toEqual([[], []])
   })
 })

@@ -108,6 +108,6 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     file: 'broker/schedules/waiting-summary.ts',
     find: ', JOB_HEADERS.customId]',
     replace: ']',
-    tests: ['test/sim/pipelines/jobs/tenants.test.ts'],
+    tests: WAITS,
   },
 ]

@@ -175,3 +175,14 @@ it('a partition that cannot check for duplicates reports it, and continues after
     expect(await jobs.result(id)).toBe('second')
     expect(isReported()).toBe(false)
   }))
+
+it('a delayed job keeps its custom id after a restart', () =>
+  withJobs(ONE_NODE, async (s, jobs) => {
+    const id = await jobs.add('first', { id: 'a', delay: '20s' })
+    s.node(1).kill()
+    s.node(1).start()
+    await s.until('the node is up', () => s.cluster.isWhole)
+    await jobs.add('second', { id: 'a' })
+    jobs.work()
+    expect(await jobs.result(id)).toBe('first')
+  }))

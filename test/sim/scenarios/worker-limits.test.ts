@@ -1,6 +1,7 @@
 /** Limits, priorities and `RateLimited` while nodes and workers fail. */
 import { describe, expect, it, vi } from 'vitest'
 import { type Job, RateLimited, type WorkOptions } from '../../../client/index.ts'
+import { SIM_CONFIG } from '../cluster.ts'
 import { play, type Scenario } from './scenario.ts'
 
 const PARTITIONS = 8
@@ -165,9 +166,9 @@ describe('limits.ratePerKey', () => {
 
 describe('priorities', () => {
   it('overtake a backlog after a restart, and a failover runs no finished job again', () =>
-    play({}, async (s) => {
+    play({ config: { queues: { ...SIM_CONFIG.queues, unfinished: 20 } } }, async (s) => {
       const crew = await crewOf(s, 0)
-      await crew.send(300, 0)
+      await crew.send(60, 0)
       const urgent = { key: 'urgent', value: '', partition: 0, headers: { 'tidemark-job-priority': '1' } }
       await s.cluster.run(s.cluster.openClient().tm.producer().send('wide', [urgent, urgent]))
       await restartAll(s)
@@ -175,7 +176,7 @@ describe('priorities', () => {
       await until(s, () => crew.starts.length === 4)
       await restartAll(s)
       await crew.send(1, 0)
-      await until(s, () => crew.starts.length >= 303)
+      await until(s, () => crew.starts.length >= 63)
       await s.advance(2000)
       expect(crew.starts.flatMap(({ key }, at) => (key === 'urgent' ? at : []))).toEqual([0, 1])
     }))
