@@ -4,7 +4,9 @@
  */
 import { timeOfToken } from '../../../protocol/jobs/job-ids.ts'
 import { murmur2 } from '../../../protocol/records/partitioner.ts'
-import { type IndexPage, PAGE_OFFSETS, type PageTokens } from './index-page.ts'
+import { PAGE_OFFSETS, type PageTokens } from './index-page.ts'
+
+const GROUP_PAGES = 64
 
 export function withTokens(
   before: PageTokens | undefined,
@@ -16,20 +18,35 @@ export function withTokens(
   return { fromMs: Math.min(...times), toMs: Math.max(...times), entries: Uint32Array.from(entries).sort() }
 }
 
-/** Returns a function that lists the offsets whose outcomes may have a token, which must be one of `tokens`. */
-export function tokenFinder(pages: ReadonlyMap<number, IndexPage>, tokens: readonly string[]): (token: string) => number[] {
-  const times = tokens.map(timeOfToken)
-  const [fromMs, toMs] = [Math.min(...times), Math.max(...times)]
-  const near = [
-    ...pages.entries().filter(([, page]) => page.tokens !== undefined && page.tokens.fromMs <= toMs && page.tokens.toMs >= fromMs),
-  ]
-  return (token) => {
+/** The tokens of a queue's index pages. They are grouped, so that a lookup skips most pages without visiting them. */
+export class TokenIndex {
+  /** The times of a group include those of the pages that it has lost. */
+  readonly #groups = new Map<number, { fromMs: number; toMs: number; readonly pages: Map<number, PageTokens> }>()
+
+  set(number: number, tokens: PageTokens | undefined): void {
+    const key = Math.floor(number / GROUP_PAGES)
+    if (tokens === undefined) {
+      const pages = this.#groups.get(key)?.pages
+      if (pages?.delete(number) === true && pages.size === 0) this.#groups.delete(key)
+      return
+    }
+    const group = this.#groups.getOrInsertComputed(key, () => ({ fromMs: tokens.fromMs, toMs: tokens.toMs, pages: new Map() }))
+    group.fromMs = Math.min(group.fromMs, tokens.fromMs)
+    group.toMs = Math.max(group.toMs, tokens.toMs)
+    group.pages.set(number, tokens)
+  }
+
+  /** The offsets whose outcomes may have this token. */
+  offsetsOf(token: string): number[] {
     const [hash, timeMs] = [hashOf(token), timeOfToken(token)]
     const offsets: number[] = []
-    for (const [number, { tokens: page }] of near) {
-      if (page === undefined || timeMs < page.fromMs || timeMs > page.toMs) continue
-      for (const entry of page.entries.subarray(lowerBound(page.entries, hash), lowerBound(page.entries, hash + PAGE_OFFSETS)))
-        offsets.push(number * PAGE_OFFSETS + entry - hash)
+    for (const group of this.#groups.values()) {
+      if (timeMs < group.fromMs || timeMs > group.toMs) continue
+      for (const [number, { fromMs, toMs, entries }] of group.pages) {
+        if (timeMs < fromMs || timeMs > toMs) continue
+        for (const entry of entries.subarray(lowerBound(entries, hash), lowerBound(entries, hash + PAGE_OFFSETS)))
+          offsets.push(number * PAGE_OFFSETS + entry - hash)
+      }
     }
     return offsets
   }

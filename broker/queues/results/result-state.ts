@@ -7,6 +7,7 @@
 import type { QueuePendingResults } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { isTimedToken } from '../../../protocol/jobs/job-ids.ts'
 import { endIndexOf, type IndexPage, PAGE_OFFSETS, pageOf, positionIn, truncatePage } from './index-page.ts'
+import { TokenIndex } from './page-tokens.ts'
 
 export interface JobOutcome {
   readonly offset: number
@@ -66,6 +67,8 @@ export class ResultState {
   /** The entries of `#unarchived` whose ids have no offset, by token. */
   readonly #byToken = new Map<string, JobOutcome>()
   readonly #pages = new Map<number, IndexPage>()
+  /** Created with the first page that has tokens. */
+  #tokens: TokenIndex | undefined
   #unarchivedBytes = 0
   #pageBytes = 0
   /** All slots below this one are in use. */
@@ -104,6 +107,11 @@ export class ResultState {
 
   unarchivedOffsetOf(token: string): number | undefined {
     return this.#byToken.get(token)?.offset
+  }
+
+  /** The offsets whose archived outcomes may have this token. */
+  archivedOffsetsOf(token: string): number[] {
+    return this.#tokens?.offsetsOf(token) ?? []
   }
 
   /** The offset of a job's archived outcome in the results topic. */
@@ -148,6 +156,8 @@ export class ResultState {
 
   #setPage(number: number, page: IndexPage | null): void {
     this.#pageBytes += sizeOfPage(page) - sizeOfPage(this.#pages.get(number))
+    if (page?.tokens !== undefined) this.#tokens ??= new TokenIndex()
+    this.#tokens?.set(number, page?.tokens)
     if (page === null) this.#pages.delete(number)
     else this.#pages.set(number, page)
   }

@@ -23,7 +23,7 @@ import { hashOfToken, type JobPosition } from '../deduplication/claim-table.ts'
 import { hasDiverged, tokenHashesAt } from '../deduplication/lost-records.ts'
 import type { OptionDeps } from '../coordinator/option-services.ts'
 import { cancelJobOn, describeJobsOn } from './status-codec.ts'
-import { cancelToken, offsetFinder, unreadOffset } from './token-decisions.ts'
+import { cancelToken, offsetOfToken, unreadOffset } from './token-decisions.ts'
 import { recordsAt, type TokenSearch } from './token-search.ts'
 
 /** The range of the intervals at which a wait looks for a job that has no offset in this partition. */
@@ -207,10 +207,9 @@ export class JobResolver {
   async #locate(place: QueuePlace, targets: readonly Target[], isExact: boolean): Promise<void> {
     const tokensOf = (some: readonly Target[]): string[] => some.map(({ token }) => token).filter(isTimedToken)
     const { from, progress } = await this.#broker.queues.coordinator.inspect(place.queueId, ({ state }) => {
-      const find = offsetFinder(state, tokensOf(targets))
       for (const target of targets) {
         const finishedMs = state.options.cancelled.get(target.token as string)
-        target.offset = find(target.token as string, target.rejected)
+        target.offset = offsetOfToken(state, target.token as string, target.rejected)
         target.status = finishedMs === undefined ? undefined : { ...plainStatus(0, 'cancelled'), finishedMs }
       }
       return { from: unreadOffset(state), progress: state.progress }

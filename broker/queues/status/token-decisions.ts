@@ -4,19 +4,15 @@ import { isTimedToken } from '../../../protocol/jobs/job-ids.ts'
 import { Draft } from '../state/draft.ts'
 import type { QueueRecord, QueueState } from '../state/queue-state.ts'
 import type { CancelContext } from './job-status.ts'
-import { tokenFinder } from '../results/page-tokens.ts'
 
 /** A queue stores this many cancellations for each job that it may track, because they are small. */
 const CANCELLATIONS_PER_JOB = 10
 
-/** Returns a function that gives the next offset at which the job of one of `tokens` may be. */
-export function offsetFinder({ options, results }: QueueState, tokens: readonly string[]) {
-  const archived = tokenFinder(results.pages, tokens)
-  return (token: string, rejected: readonly number[]): number | undefined => {
-    if (!isTimedToken(token)) return undefined
-    const isOpen = (offset: number | undefined): boolean => offset !== undefined && !rejected.includes(offset)
-    return [options.offsets.get(token), results.unarchivedOffsetOf(token)].find(isOpen) ?? archived(token).find(isOpen)
-  }
+/** The next offset at which the job of a token may be. */
+export function offsetOfToken({ options, results }: QueueState, token: string, rejected: readonly number[]): number | undefined {
+  if (!isTimedToken(token)) return undefined
+  const isOpen = (offset: number | undefined): boolean => offset !== undefined && !rejected.includes(offset)
+  return [options.offsets.get(token), results.unarchivedOffsetOf(token)].find(isOpen) ?? results.archivedOffsetsOf(token).find(isOpen)
 }
 
 /** The offset of the first record that may still become a job. */
@@ -32,7 +28,7 @@ export function cancelToken(
   { nowMs, unfinishedMax, logStartOffset }: Omit<CancelContext, 'keys'>,
 ): QueueRecord[] {
   const { cancelled } = state.options
-  if (cancelled.has(token) || offsetFinder(state, [token])(token, rejected) !== undefined) return []
+  if (cancelled.has(token) || offsetOfToken(state, token, rejected) !== undefined) return []
   if (cancelled.size >= CANCELLATIONS_PER_JOB * unfinishedMax) {
     const message = `the queue has ${cancelled.size} cancelled jobs that are not due yet; raise queues.unfinished, or cancel the delayed records`
     throw new TidemarkError('LIMIT_EXCEEDED', message, { outcome: 'failed' })
