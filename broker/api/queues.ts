@@ -28,6 +28,7 @@ import { deleteQueue, resetQueue } from '../queues/operations/reset-queues.ts'
 import { encodeJobStatus } from '../queues/status/status-codec.ts'
 import type { MethodTable, Sent } from '../records/method.ts'
 import { purgeCompletely } from '../schedules/operations/complete-purge.ts'
+import { listDelayedRecords } from '../schedules/operations/delayed-admin.ts'
 
 export const QUEUE_METHODS: MethodTable<Broker, 'Queues' | 'Jobs'> = {
   'Queues/DescribeQueues': {
@@ -35,7 +36,10 @@ export const QUEUE_METHODS: MethodTable<Broker, 'Queues' | 'Jobs'> = {
     run: async (...call) => ({ queues: await describeQueues(...call) }),
   },
   'Queues/PeekJobs': { permissions: [group('describe'), topic('read')] },
-  'Queues/FindJobs': { permissions: [group('describe'), topic('read')], run: findJobs },
+  'Queues/FindJobs': {
+    permissions: [group('describe'), topic('read')],
+    run: (context, broker, request) => findJobs(context, broker, request, (page) => listDelayedRecords(context, broker, page)),
+  },
   'Queues/PurgeQueues': { permissions: [group('delete'), topic('read')], run: purge },
   'Queues/ResetQueue': { permissions: [group('delete'), topic('read')], audit: QUEUE_RESET, run: resetQueue },
   'Queues/DeleteQueue': { permissions: [group('delete'), topic('read')], audit: QUEUE_DELETION, run: deleteQueue },

@@ -1,18 +1,25 @@
 /** What the background work for job options needs from the node, and the calls that its parts share. */
+import type { Feature } from '../../../controller/metadata/feature-levels.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { lookUpPositions } from '../../records/log-positions.ts'
 import type { ListQueuesDeps } from '../list-queues.ts'
-import type { Queues } from '../queues.ts'
 import type { QueueId } from '../state/queue-state.ts'
 import type { QueueSummary } from './queue-summary.ts'
 import type { JobRequestsDeps } from '../status/job-requests.ts'
+import type { QueuePartition } from '../status/job-queries.ts'
+import type { JobStatus } from '../status/job-status.ts'
 import { OPTIONS_PARTITION } from '../state/option-state.ts'
 import { type CoordinatorClientDeps, queueIdOf } from './coordinator-client.ts'
 
-export type OptionDeps = CoordinatorClientDeps &
-  JobRequestsDeps &
-  ListQueuesDeps & { readonly queues: Pick<Queues, 'enable' | 'ids' | 'jobs' | 'testClock'> }
+/** The part of `Queues` that this work needs. */
+interface OptionQueues {
+  enable(feature: Feature): Promise<void> | undefined
+  readonly jobs: { describeNow(queue: QueuePartition, selection: { readonly offsets: number[] }): Promise<readonly JobStatus[]> }
+  readonly testClock: { readonly offsetMs: number; offsetAt(timeMs: number): number } | undefined
+}
+
+export type OptionDeps = CoordinatorClientDeps & JobRequestsDeps & ListQueuesDeps & { readonly queues: OptionQueues }
 
 export function optionsQueueOf(queue: Omit<QueueId, 'partition'>): QueueId {
   return queueIdOf(queue, OPTIONS_PARTITION)

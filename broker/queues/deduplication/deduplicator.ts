@@ -76,7 +76,7 @@ export class Deduplicator {
         })
       const [windowMs, max] = [source.config.dedupeWindowMs, this.#capacityOf(state)]
       const nearMs = (this.#evictions.get(state)?.watermarkMs ?? 0) + Math.max(windowMs, EVICT_MS)
-      const idsMax = hasCustomIds ? queues.ids.capacityOf(state.options) : 0
+      const idsMax = hasCustomIds ? queues.coordinator.capacity(Number.POSITIVE_INFINITY, state.options.ids.size, DEDUPE_ID) : 0
       const rules: ClaimRules = {
         windowMs: hasCustomIds ? ID_RULES.windowMs : windowMs,
         // Half of the room is kept for the partitions that are furthest behind, because no claim is evicted until those advance.

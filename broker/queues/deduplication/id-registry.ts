@@ -62,11 +62,6 @@ export class IdRegistry {
     })
   }
 
-  /** How many claims of custom ids the queue may have. */
-  capacityOf({ ids }: OptionState): number {
-    return this.#broker.queues.coordinator.capacity(Number.POSITIVE_INFINITY, ids.size, DEDUPE_ID)
-  }
-
   tick(state: QueueState): void {
     const { clock, log } = this.#broker.runtime
     if (clock.monotonic() < this.#sweepAtMs.getOrInsert(state, clock.monotonic() + SWEEP_MS)) return

@@ -14,7 +14,6 @@ import { type DecodingFilter, MALFORMED_REASON } from '../../records/decoding-fi
 import { BatchReader } from './batch-reader.ts'
 import type { ScannedJob, ScannedRange } from '../state/intake.ts'
 import type { JobRequest } from './job-request.ts'
-import type { LeaderOptionsParts } from './leader-options.ts'
 import { failingOptions, optionsOf } from './record-options.ts'
 import { scanFiltered } from './filtered-scan.ts'
 import { type FoundRecords, RecordReader } from './record-reader.ts'
@@ -61,7 +60,10 @@ export interface LeasedRecords {
   readonly batches: readonly Buffer[]
 }
 
-type QueueContext = Pick<LeaderOptionsParts, 'name' | 'testClock'>
+export interface QueueContext {
+  readonly name: { readonly topic: string; readonly group: string }
+  readonly testClock?: { readonly offsetMs: number } | undefined
+}
 
 export class JobReader {
   readonly #partition: Partition

@@ -10,7 +10,7 @@ import type { ClusterTime } from '../../membership/cluster-time.ts'
 import type { Access } from '../../access/access.ts'
 import type { Sent } from '../../records/method.ts'
 import type { ScannedJob, ScannedRange } from '../state/intake.ts'
-import type { Scan } from './job-reader.ts'
+import type { QueueContext, Scan } from './job-reader.ts'
 import type { JobRequest } from './job-request.ts'
 import type { QueueStatus } from '../state/round.ts'
 
@@ -24,10 +24,8 @@ const DENIED = 'a worker may not read one of its dependencies'
 
 export type ClaimCall = Pick<ClaimIdsRequest, 'leaderEpoch' | 'claims' | 'forgetFrom' | 'hasCustomIds'>
 
-export interface LeaderOptionsParts {
-  readonly name: { readonly topic: string; readonly group: string }
+export interface LeaderOptionsParts extends QueueContext {
   readonly time: Pick<ClusterTime, 'now'>
-  readonly testClock?: { readonly offsetMs: number } | undefined
   readonly claim: (call: ClaimCall) => Promise<Sent<ClaimIdsResponse>>
   /** Returns those of the offsets whose jobs have finished. */
   readonly finishedAmong: (offsets: readonly number[]) => Promise<readonly number[]>

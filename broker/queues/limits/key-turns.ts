@@ -2,8 +2,16 @@
  * The order of delivery while keys take turns. A key whose job is leased goes behind the other keys of the same priority. The order is in
  * the coordinator's memory, and losing it costs each key at most one turn. Pure.
  */
+import type { QueueKeying } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { levelOfRank } from '../state/ranks.ts'
 import { TimeQueue } from '../state/time-queue.ts'
+
+/** The limit of a fair queue, and while jobs remain whose keys were stored for a limit. Without a limit, the keys would order the jobs. */
+export const UNLIMITED: number = 2 ** 31
+
+export function takesTurns(keying: Readonly<QueueKeying> | undefined): boolean {
+  return keying !== undefined && (keying.isFair === true || (keying.perKey > 0 && keying.perKey < UNLIMITED))
+}
 
 interface KeyedJob {
   readonly key: number

@@ -7,12 +7,10 @@
 import type { Draft } from '../state/draft.ts'
 import type { ScannedJob, ScannedRange } from '../state/intake.ts'
 import { withOptions } from '../state/option-decisions.ts'
-import { isUnfinished, type Job, type Keying, NEW_JOB } from '../state/queue-state.ts'
+import { isUnfinished, type Job, NEW_JOB } from '../state/queue-state.ts'
 import type { RoundPolicy } from '../state/round.ts'
+import { takesTurns, UNLIMITED } from './key-turns.ts'
 import { latestKeyOf, reviewIfOutdated, supersede, SUPERSEDING_BLOCKS_MAX } from './latest.ts'
-
-/** The limit of a fair queue, and while jobs remain whose keys were stored for a limit. Without a limit, the keys would order the jobs. */
-const UNLIMITED = 2 ** 31
 
 export function applyKeying(draft: Draft, { ordering, perKey: limit, keyIntervalMs, scanTarget, ...policy }: RoundPolicy): void {
   const before = draft.progress.keying ?? { isLatest: false, perKey: 0 }
@@ -30,10 +28,6 @@ export function applyKeying(draft: Draft, { ordering, perKey: limit, keyInterval
   // After a pause, the leader has scanned this round's records without their keys.
   if (needsKeys && (draft.trackedCount > 0 || (isFair && scanTarget === undefined)))
     draft.progress.recheck = { offset: draft.startOffset, isAfterLoss: draft.progress.recheck?.isAfterLoss ?? false }
-}
-
-export function takesTurns(keying: Keying | undefined): boolean {
-  return keying !== undefined && (keying.isFair === true || (keying.perKey > 0 && keying.perKey < UNLIMITED))
 }
 
 /** Continues the recheck with rescanned records. */

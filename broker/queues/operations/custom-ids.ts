@@ -17,10 +17,13 @@ import { hashOfToken } from '../deduplication/claim-table.ts'
 import { idClaimOf, idLookupOf } from '../deduplication/id-claims.ts'
 import { hasFreedId } from '../deduplication/id-registry.ts'
 import { isRecordLost } from '../deduplication/lost-records.ts'
+import type { Queues } from '../queues.ts'
 import { placeOf, type QueuePlace } from '../status/job-queries.ts'
 import { isFinal } from '../status/job-status.ts'
-import type { JobDependencyDeps } from './job-dependencies.ts'
+import type { TokenSearchDeps } from '../status/token-search.ts'
 import type { QueueName } from './reset-queues.ts'
+
+export type CustomIdDeps = TokenSearchDeps & { readonly queues: Queues }
 
 export const UNKNOWN_ID = 'no job was added with this id, or it and its outcome have been removed'
 
@@ -42,7 +45,7 @@ interface IdChange {
 /** Announces the ids of jobs that are about to be written. Returns the indexes of those whose ids other jobs have. */
 export async function reserveJobIds(
   context: RequestContext,
-  broker: JobDependencyDeps,
+  broker: CustomIdDeps,
   { jobs, ...queue }: Sent<ReserveJobIdsRequest>,
 ): Promise<number[]> {
   broker.checkServing()
@@ -75,7 +78,7 @@ export async function reserveJobIds(
 }
 
 /** The generated ids for which custom ids of one queue stand, in the same order. An entry is undefined if no job has the id. */
-export function resolveIds(caller: Caller, broker: JobDependencyDeps, refs: readonly CustomRef[]): Promise<(string | undefined)[]> {
+export function resolveIds(caller: Caller, broker: CustomIdDeps, refs: readonly CustomRef[]): Promise<(string | undefined)[]> {
   return broker.router.retry(caller, broker.router.failoverMs, async () =>
     (await holdersOfIds(broker, refs, false)).map(({ existing, undecided, unwritten }, at) => {
       const ref = refs[at] as CustomRef
@@ -93,7 +96,7 @@ export function resolveIds(caller: Caller, broker: JobDependencyDeps, refs: read
  * The generated id for which a custom one stands, and those of its *rivals*: the jobs of concurrent adds, which may not be written yet. A
  * rival can take the id until the job has claimed it.
  */
-export async function jobsWithId(caller: Caller, broker: JobDependencyDeps, ref: CustomRef) {
+export async function jobsWithId(caller: Caller, broker: CustomIdDeps, ref: CustomRef) {
   const [holders] = await broker.router.retry(caller, broker.router.failoverMs, () => holdersOfIds(broker, [ref], true))
   const { existing, undecided, unwritten } = holders as Holders
   const all = [...existing, ...undecided, ...unwritten.toReversed()]
@@ -102,7 +105,7 @@ export async function jobsWithId(caller: Caller, broker: JobDependencyDeps, ref:
 }
 
 /** Makes the job with this token give up its id, even if the queue has not read it yet. Can be repeated. */
-export async function freeId(broker: JobDependencyDeps, ref: CustomRef, token: string): Promise<void> {
+export async function freeId(broker: CustomIdDeps, ref: CustomRef, token: string): Promise<void> {
   const place = await placeOf(broker, { ...ref, partition: 0 })
   const claims = [idClaimOf(ref.customId, 0, token) as Buffer]
   await changeIds(broker, place, { waived: claims })
@@ -110,7 +113,7 @@ export async function freeId(broker: JobDependencyDeps, ref: CustomRef, token: s
 }
 
 /** An id's only holder counts as existing without a search, and so does its claim unless `needsAll`. */
-async function holdersOfIds(broker: JobDependencyDeps, refs: readonly CustomRef[], needsAll: boolean): Promise<Holders[]> {
+async function holdersOfIds(broker: CustomIdDeps, refs: readonly CustomRef[], needsAll: boolean): Promise<Holders[]> {
   const [queue] = refs as [CustomRef]
   await broker.catchUp.ensureTopics([queue.topic])
   const place = await placeOf(broker, { ...queue, partition: 0 })
@@ -135,7 +138,7 @@ async function holdersOfIds(broker: JobDependencyDeps, refs: readonly CustomRef[
 }
 
 /** The jobs of `existing` are unfinished or have an outcome. Those of `undecided` are part of an open transaction. */
-async function jobsOfHolders(broker: JobDependencyDeps, queue: QueueName, holders: readonly Holder[]) {
+async function jobsOfHolders(broker: CustomIdDeps, queue: QueueName, holders: readonly Holder[]) {
   const [existing, undecided] = [new Set<Holder>(), new Set<Holder>()]
   for (const [partition, own] of Map.groupBy(holders, (holder) => holder.partition)) {
     const place = await placeOf(broker, { ...queue, partition })
@@ -161,7 +164,7 @@ async function jobsOfHolders(broker: JobDependencyDeps, queue: QueueName, holder
 }
 
 async function stillHolding(
-  broker: JobDependencyDeps,
+  broker: CustomIdDeps,
   { source, queueId }: QueuePlace,
   located: readonly { readonly holder: Holder; readonly offset: number }[],
 ): Promise<Holder[]> {
@@ -182,7 +185,7 @@ async function stillHolding(
   return holding
 }
 
-async function changeIds(broker: JobDependencyDeps, { source, queueId }: QueuePlace, change: IdChange): Promise<readonly Holder[]> {
+async function changeIds(broker: CustomIdDeps, { source, queueId }: QueuePlace, change: IdChange): Promise<readonly Holder[]> {
   const { lookups = [], announces = false, added = [], removed = [], waived = [] } = change
   const claims = {
     lookups: Buffer.concat(lookups),

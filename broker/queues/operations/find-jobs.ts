@@ -3,6 +3,7 @@
  * all unfinished jobs. It follows the direction in which a job moves: delayed records, partitions, dead letters.
  */
 import type { FindJobsRequest, FindJobsResponse, FoundJob } from '../../../protocol/gen/tidemark/v1/queues.ts'
+import type { ListDelayedRecordsRequest, ListDelayedRecordsResponse } from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import { applicationHeaders } from '../../../protocol/jobs/dead-letters.ts'
 import { validJobHeaders } from '../../../protocol/jobs/job-headers.ts'
 import { formatJobId } from '../../../protocol/jobs/job-ids.ts'
@@ -11,16 +12,19 @@ import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import { fromRecordMessage } from '../../../protocol/records/record-message.ts'
 import { authorize } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { Sent } from '../../records/method.ts'
-import { listDelayedRecords } from '../../schedules/operations/delayed-admin.ts'
 import { placeOf } from '../status/job-queries.ts'
 import { listDeadLetters } from './dead-letters.ts'
-import { describePermissions } from './job-status.ts'
+import type { DescribeQueuesDeps } from './describe-queues.ts'
+import { describePermissions, type JobStatusDeps } from './job-status.ts'
 import { bytesOf, JobPages, PEEKED_BYTES } from './peek-jobs.ts'
 
+type FindJobsDeps = DescribeQueuesDeps & JobStatusDeps & Parameters<typeof listDeadLetters>[1]
 type Page = Sent<FindJobsResponse>
+
+/** Lists delayed records with the permissions of the caller. */
+type ListDelayed = (request: ListDelayedRecordsRequest) => Promise<Sent<ListDelayedRecordsResponse>>
 
 /** One request reads this many pages of a partition, each with this many records. */
 const PAGES_MAX = 10
@@ -31,7 +35,12 @@ const TIMEOUT_MS = 15_000
 const STATES: Readonly<Record<string, string>> = { ready: 'waiting', blocked: 'waiting', leased: 'running', dead: 'failed' }
 
 /** The cursor is `SOURCE POSITION`, where the source is `delayed`, a partition or `failed`. */
-export async function findJobs(context: RequestContext, broker: Broker, request: FindJobsRequest): Promise<Page> {
+export async function findJobs(
+  context: RequestContext,
+  broker: FindJobsDeps,
+  request: FindJobsRequest,
+  listDelayed: ListDelayed,
+): Promise<Page> {
   const { topic, key } = request
   const permissions = describePermissions(request)
   broker.checkServing()
@@ -42,7 +51,8 @@ export async function findJobs(context: RequestContext, broker: Broker, request:
   if (source === undefined) throw invalidRequest('the cursor is not from an earlier page')
   const partition = Number(source) || 0
   const { partitions } = (await placeOf(broker, { ...request, partition })).source
-  if (source === 'delayed') return findDelayed(context, broker, request, position)
+  if (source === 'delayed')
+    return findDelayed(context, broker, request, await listDelayed({ topic, filter: { key }, limit: 1000, cursor: position }))
   if (source === 'failed') return findFailed(context, broker, request, position)
   const after = partition + 1 < partitions.length ? `${partition + 1} 0` : key === undefined ? '' : 'failed '
   return broker.router.toLeader<Page>(
@@ -61,7 +71,7 @@ export async function findJobs(context: RequestContext, broker: Broker, request:
 
 async function findUnfinished(
   context: RequestContext,
-  broker: Broker,
+  broker: FindJobsDeps,
   request: FindJobsRequest & { readonly partition: number },
   fromOffset: number,
   nextSource: string,
@@ -92,9 +102,13 @@ async function findUnfinished(
   return { jobs, keys, nextCursor: from === undefined ? nextSource : `${partition} ${from}` }
 }
 
-async function findDelayed(context: RequestContext, broker: Broker, request: FindJobsRequest, cursor: string): Promise<Page> {
-  const { topic, group, key } = request
-  const { records, nextCursor } = await listDelayedRecords(context, broker, { topic, filter: { key }, limit: 1000, cursor })
+async function findDelayed(
+  context: RequestContext,
+  broker: FindJobsDeps,
+  request: FindJobsRequest,
+  { records, nextCursor }: Sent<ListDelayedRecordsResponse>,
+): Promise<Page> {
+  const { topic, group } = request
   const found = records.map(({ record, partition, dueMs }) => {
     const view = fromRecordMessage(record)
     const token = validJobHeaders(view.headers, topic)?.token
@@ -114,7 +128,7 @@ async function findDelayed(context: RequestContext, broker: Broker, request: Fin
   return { jobs, keys: [], nextCursor: nextCursor === '' ? '0 0' : `delayed ${nextCursor}` }
 }
 
-async function findFailed(context: RequestContext, broker: Broker, request: FindJobsRequest, pageToken: string): Promise<Page> {
+async function findFailed(context: RequestContext, broker: FindJobsDeps, request: FindJobsRequest, pageToken: string): Promise<Page> {
   const { topic, group, key } = request
   const query = { topic, group, filter: { key, reasonContains: '', sinceMs: 0 }, pageToken, pageSize: 0, countOnly: false, keysOnly: false }
   const { letters, nextPageToken } = await listDeadLetters(context, broker, query)

@@ -13,7 +13,7 @@ import { countOffsets, type Gaps } from '../../../protocol/records/offset-gaps.t
 import type { Draft } from './draft.ts'
 import { finishUnadmitted, withOptions } from './option-decisions.ts'
 import type { RecordOptions } from '../leader/record-options.ts'
-import { takesTurns } from '../limits/keying.ts'
+import { takesTurns } from '../limits/key-turns.ts'
 import { latestKeyOf, replacesJob, reviewIfOutdated, supersede, SUPERSEDING_BLOCKS_MAX } from '../limits/latest.ts'
 import { isAhead } from './option-state.ts'
 import { FINISHED_JOB, isMarker, type Job, type KeyBacklog, NEW_JOB, type QueueState } from './queue-state.ts'

@@ -5,7 +5,7 @@ import { rescanOffset } from './intake.ts'
 import type { LiveQueue } from '../coordinator/live-queue.ts'
 import { isMovingBatch } from '../move-tasks/task-state.ts'
 import { isArchiveBehind } from '../results/archiver.ts'
-import { takesTurns } from '../limits/keying.ts'
+import { takesTurns } from '../limits/key-turns.ts'
 import type { QueueStatus } from './round.ts'
 
 /**
