@@ -111,7 +111,8 @@ export function queueOptionsOf(table: FieldTable): QueueOptions {
     keepsDeadLetters: textOf(table.get('x-dead-letter-strategy')) === 'at-least-once',
     hasSingleConsumer: table.get('x-single-active-consumer')?.value === true,
     isQuorum,
-    priorityMax: integerOf(table.get('x-max-priority')) ?? 0,
+    // RabbitMQ treats 0 like 1.
+    priorityMax: table.has('x-max-priority') ? integerOf(table.get('x-max-priority')) || 1 : 0,
   }
 }
 
