@@ -80,6 +80,9 @@ async function useQueue({ tm, queue }: Handles, collect: Collect): Promise<void>
   for await (const job of queue.receive({ lease: '1h' })) {
     await queue.trace(job, () => job)
     expect(roundTrip(await queues.peek(QUEUE, 0))).toContainEqual(expect.objectContaining({ state: 'leased' }))
+    await queue.add('found', { id: 'a', key: 'k', delay: '1d' })
+    expect(roundTrip(await queues.find({ key: 'k' }))).toContainEqual(expect.objectContaining({ id: queue.idOf('a') }))
+    expect(roundTrip(await queues.backlogsByKey(QUEUE))).not.toEqual([])
     await (job.offset === 0n ? job.ack('done') : job.reject('invalid'))
     if (job.offset === 2n) break
   }
