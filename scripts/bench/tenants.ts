@@ -3,47 +3,60 @@
  *
  *   node scripts/run.mjs scripts/bench/tenants.ts [turns] [keys] [ids] [--percent 100]
  */
-import type { AddOptions, Tidemark } from '../../client/index.ts'
+import { randomInt, randomUUID } from 'node:crypto'
+import type { AddOptions, QueueLimits, Tidemark } from '../../client/index.ts'
 import type { NodeProcess } from '../../test/support/node-process.ts'
 import { countOf, flagsOf, knownOf } from '../flags.ts'
-import { medianOf, timed, withNode } from './harness.ts'
+import { median, settled, timed, withNode } from './harness.ts'
 import { heapKib, INSPECTED } from './heap.ts'
 
 const TOPIC = 'jobs'
 const STEP = 5000
 const SMALL_KEYS = 1000
-const LOOKUPS = 300
+const LOOKUPS = 500
 const LOOKUP_GROWTH_MAX = 2
 
 /** The default of `limits.state_memory` with a heap of 2 GiB. */
 const BUDGET_MIB = 1200
 
 type Jobs = ReturnType<typeof queueOf>
-type Study = (tm: Tidemark, node: NodeProcess) => Promise<void>
 
-const STUDIES: Readonly<Record<string, Study>> = {
-  turns,
-  keys: (tm, node) => {
-    const queue = queueOf(tm)
-    void queue.work(() => {}, { concurrency: 1000, limits: { ratePerKey: '1/d' } })
-    let next = 0
-    const runOne = async (): Promise<unknown> => queue.result(await queue.add('job', { key: `new-${next++}` }))
-    return grow('keys under a rate per key', 1_000_000, { queue, node, optionsOf: (at) => ({ key: `tenant-${at}` }), lookUp: runOne })
-  },
-  ids: (tm, node) => {
-    const queue = queueOf(tm)
-    void queue.work(() => {}, { concurrency: 1000 })
-    const lookUp = (count: number): Promise<unknown> => queue.status(`order-${Math.floor(Math.random() * count)}`)
-    return grow('retained ids', 10_000_000, { queue, node, optionsOf: (at) => ({ id: `order-${at}` }), lookUp })
-  },
+interface Growth {
+  readonly items: string
+  readonly fullCount: number
+  readonly limits?: QueueLimits
+  readonly optionsOf: (at: number) => AddOptions<string>
+  readonly lookUp: (queue: Jobs, count: number) => Promise<unknown>
+}
+
+const KEYS: Growth = {
+  items: 'keys under a rate per key',
+  fullCount: 1_000_000,
+  limits: { ratePerKey: '1/d' },
+  optionsOf: (at) => ({ key: `tenant-${at}` }),
+  lookUp: async (queue) => queue.result(await queue.add('job', { key: randomUUID() })),
+}
+
+const IDS: Growth = {
+  items: 'retained ids',
+  fullCount: 10_000_000,
+  optionsOf: (at) => ({ id: `order-${at}` }),
+  lookUp: (queue, count) => queue.status(`order-${randomInt(count)}`),
+}
+
+const STUDIES: Readonly<Record<string, () => Promise<void>>> = {
+  turns: () => withTopic(turns),
+  keys: () => compare(KEYS),
+  ids: () => compare(IDS),
 }
 
 const { values, positionals } = flagsOf({ allowPositionals: true, options: { percent: { type: 'string', default: '100' } } })
 const share = countOf('percent', values.percent, 1) / 100
 const selected = knownOf('study', positionals, Object.keys(STUDIES))
-for (const [name, study] of Object.entries(STUDIES)) {
-  if (selected.length > 0 && !selected.includes(name)) continue
-  await withNode((tm, node) => tm.admin.createTopic(TOPIC, { partitions: 1 }).then(() => study(tm, node)), [], INSPECTED)
+for (const [name, study] of Object.entries(STUDIES)) if (selected.length === 0 || selected.includes(name)) await study()
+
+function withTopic(work: (tm: Tidemark, node: NodeProcess) => Promise<void>): Promise<void> {
+  return withNode((tm, node) => tm.admin.createTopic(TOPIC, { partitions: 1 }).then(() => work(tm, node)), [], INSPECTED)
 }
 
 function queueOf(tm: Tidemark) {
@@ -80,32 +93,36 @@ async function turns(tm: Tidemark): Promise<void> {
   report(`${SMALL_KEYS} small keys have run after ${ms} ms, and after ${largeCount} jobs of the large key`, largeCount <= 1)
 }
 
-interface Growth {
-  readonly queue: Jobs
-  readonly node: NodeProcess
-  readonly optionsOf: (at: number) => AddOptions<string>
-  readonly lookUp: (count: number) => Promise<unknown>
-}
-
-/** Runs jobs, and measures the node's memory and a lookup at a tenth and at the full count. */
-async function grow(items: string, fullCount: number, { queue, node, optionsOf, lookUp }: Growth): Promise<void> {
-  let [added, tenthMs] = [0, 0]
-  for (const count of [(fullCount * share) / 10, fullCount * share]) {
+/** Runs `count` jobs on a new node, and then calls `work` with a lookup among them. */
+function withJobs(growth: Growth, count: number, work: (lookUp: () => Promise<unknown>) => Promise<void>): Promise<void> {
+  return withTopic(async (tm, node) => {
+    const [queue, startedMs] = [queueOf(tm), performance.now()]
+    void queue.work(() => {}, { concurrency: 1000, ...(growth.limits && { limits: growth.limits }) })
     let running: Promise<unknown> = Promise.resolve()
-    for (let from = added; from < count; from += STEP) {
+    for (let from = 0; from < count; from += STEP) {
       const length = Math.min(STEP, count - from)
-      const ids = await Promise.all(Array.from({ length }, (_, at) => queue.add('job', optionsOf(from + at))))
+      const ids = await Promise.all(Array.from({ length }, (_, at) => queue.add('job', growth.optionsOf(from + at))))
       await running
       running = queue.result(ids.at(-1) as string)
     }
     await running
-    added = count
+    const perSecond = Math.round((count * 1000) / (performance.now() - startedMs))
     const mib = Math.round((await heapKib(node)) / 1024)
-    const lookUpAll = async (): Promise<void> => {
-      for (let done = 0; done < LOOKUPS; done++) await lookUp(count)
-    }
-    const ms = (await medianOf(5, () => timed(lookUpAll))) / LOOKUPS
-    tenthMs ||= ms
-    report(`${count} ${items}: ${mib} MiB, ${ms.toFixed(2)} ms per lookup`, mib <= BUDGET_MIB && ms <= LOOKUP_GROWTH_MAX * tenthMs)
-  }
+    report(`${count} ${growth.items}: ${mib} MiB, filled at ${perSecond} jobs/s`, mib <= BUDGET_MIB)
+    await work(() => growth.lookUp(queue, count))
+  })
+}
+
+/** Alternates lookups between a node with the full count and one with a tenth of it, so that noise affects both alike. */
+function compare(growth: Growth): Promise<void> {
+  const count = growth.fullCount * share
+  return withJobs(growth, count / 10, (lookUpTenth) =>
+    withJobs(growth, count, async (lookUpFull) => {
+      await settled()
+      const pairs: [number, number][] = []
+      for (let done = 0; done < LOOKUPS; done++) pairs.push([await timed(lookUpTenth), await timed(lookUpFull)])
+      const [tenthMs, fullMs] = [median(pairs.map(([ms]) => ms)), median(pairs.map(([, ms]) => ms))]
+      report(`a lookup takes ${fullMs.toFixed(2)} ms, and ${tenthMs.toFixed(2)} ms at a tenth`, fullMs <= LOOKUP_GROWTH_MAX * tenthMs)
+    }),
+  )
 }
