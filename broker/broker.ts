@@ -25,6 +25,7 @@ import type { ConfigSourceEntry } from './config/config.ts'
 import type { NodeConfig } from './config/node-config.ts'
 import { Exchanges } from './exchanges/exchanges.ts'
 import { createCoordinator, type GroupCoordinator } from './groups/coordinator.ts'
+import { JobOutput } from './journals/job-output.ts'
 import { ByteBudget } from './limits/backpressure.ts'
 import { Counters } from './limits/counters.ts'
 import { Disconnects } from './limits/disconnects.ts'
@@ -70,6 +71,7 @@ import type { CoordinatedParticipant } from './transactions/participants.ts'
 import { Transactions } from './transactions/transactions.ts'
 import type { MarkerReceiver } from './transactions/write-markers.ts'
 import { Webhooks } from './webhooks/webhooks.ts'
+import { Workflows } from './workflows/workflows.ts'
 
 /**
  * The node-wide memory budget for unsent fetch responses, as a multiple of the maximum response size (`limits.fetch_bytes`). While the
@@ -154,6 +156,8 @@ export class Broker implements PartitionServices {
   readonly deadLetters: DeadLetterPages
   readonly moveTasks: MoveTasks
   readonly schedules: Schedules
+  readonly jobOutput: JobOutput
+  readonly workflows: Workflows
   readonly registry: Registry
   readonly schemaThreads: SchemaThreads
   readonly validator: Validator
@@ -245,6 +249,8 @@ export class Broker implements PartitionServices {
     this.deadLetters = new DeadLetterPages(this)
     this.moveTasks = new MoveTasks(this)
     this.schedules = this.#add(new Schedules(this, parts.testClock))
+    this.jobOutput = this.#add(new JobOutput(this, lease))
+    this.workflows = this.#add(new Workflows(this, lease))
     this.registry = this.#add(new Registry(this, lease.isUpToDate))
     this.schemaThreads = this.#add(new SchemaThreads(runtime.timers))
     this.validator = this.#add(new Validator(this))
@@ -286,6 +292,8 @@ export class Broker implements PartitionServices {
         transactions: () => this.transactions.coordinator.memoryBytes,
         delayed_records: () => this.schedules.memoryBytes,
         schemas: () => this.registry.memoryBytes,
+        workflows: () => this.workflows.runs.memoryBytes,
+        job_output: () => this.jobOutput.journals.memoryBytes,
       },
     })
   }
@@ -304,6 +312,7 @@ export class Broker implements PartitionServices {
 
   async markerReceiver(participant: CoordinatedParticipant): Promise<MarkerReceiver> {
     if (participant.kind === 'delayed') return this.schedules.markerReceiver(participant)
+    if (participant.kind === 'run') return this.workflows.staging.markerReceiver(participant)
     return participant.kind === 'group' ? groupReceiver(this, participant) : queueReceiver(this, participant)
   }
 

@@ -19,13 +19,15 @@ import type { JobHandler, PriorityOptions, QueueOptions, TransactionalJobHandler
 import { isTokenCallbackFailure } from './auth/token-callback.ts'
 import type { Table } from './table/table.ts'
 import type { TableOptions } from './table/types.ts'
-import type { CodecOption, ReadBy, ReadTopic, TopicRef, WrittenBy } from './topic.ts'
+import type { Codec, CodecOption, ReadBy, ReadTopic, TopicRef, WrittenBy } from './topic.ts'
 import { detachedTransport } from './tracing/detached-transport.ts'
 import { Tracing } from './tracing/tracing.ts'
 import { closeTransactionRunner, transactionRunner } from './transactions/lazy-runner.ts'
 import type { Transaction, TransactionOptions } from './transactions/types.ts'
 import { unreachableReason } from './transport/unreachable.ts'
 import type { ConnectOptions, ConsumerOptions, ProducerOptions } from './types.ts'
+import type { EventCodecs, Workflow } from './workflow/definition.ts'
+import { WorkflowClient } from './workflow/workflow-client.ts'
 
 const KNOWN_OPTIONS: KnownOptions<ConnectOptions> = {
   clientId: true,
@@ -119,10 +121,7 @@ export class Tidemark implements AsyncDisposable {
   /** Opens a topic as a job queue whose workers store no results. */
   queue<K = Buffer, V = Buffer>(topic: ReadTopic<K, V>, options: QueueOptions): Queue<K, V>
   queue<K, V>(topic: ReadTopic<K, V>, options: QueueOptions): Queue<K, V, unknown> {
-    const opened = (session: QueueSession): void => {
-      this.#members.add(session)
-      void session.ended.then(() => this.#members.delete(session))
-    }
+    const opened = (session: QueueSession): void => this.#opened(session)
     return new Queue<K, V, unknown>(this.#client, topic, options, {
       opened,
       // The constructor reports missing options.
@@ -150,6 +149,25 @@ export class Tidemark implements AsyncDisposable {
     options: PriorityOptions<K, V> = {},
   ): Promise<void> {
     return Queue.workAll(this.#client, queues, handler, options)
+  }
+
+  /** Opens a workflow, to start, signal, inspect and run its runs. */
+  workflow<Input extends CodecOption, Result extends CodecOption, Events extends EventCodecs>(
+    workflow: Workflow<Input, Result, Events>,
+  ): WorkflowClient<Input, Result, Events>
+  /** Opens an existing workflow by its name. Its values are JSON, its runs get the version of their first worker, and it has no `work`. */
+  workflow(name: string): WorkflowClient<Codec<unknown>, Codec<unknown>, Record<string, Codec<unknown>>>
+  workflow(workflow: Workflow | string): WorkflowClient<CodecOption, CodecOption, EventCodecs> {
+    return new WorkflowClient(this.#client, workflow, {
+      opened: (session) => this.#opened(session),
+      isClosing: () => this.#isCloseRequested,
+      queue: (name) => this.queue(name, { group: name }),
+    })
+  }
+
+  #opened(session: QueueSession): void {
+    this.#members.add(session)
+    void session.ended.then(() => this.#members.delete(session))
   }
 
   #queueProducer(deliveryTimeout: Duration | undefined): Producer {

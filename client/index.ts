@@ -246,3 +246,27 @@ export type {
   TokenCallback,
 } from './types.ts'
 export type { AccessKey, TokenInfo, UserAdmin, UserInfo } from './admin/user-admin.ts'
+export type { OutputItem, OutputOptions } from './journals/output-items.ts'
+export type { RunState } from '../protocol/workflows/runs.ts'
+export type { RunDetails, RunStep, RunSummary, RunWait } from '../protocol/workflows/views.ts'
+export type { WorkflowAdmin, WorkflowDescription } from './admin/workflow-admin.ts'
+export { type EventCodecs, type Workflow, type WorkflowOptions, workflow } from './workflow/definition.ts'
+export { StepFailed } from './workflow/step-failed.ts'
+export type {
+  ListRunsOptions,
+  RaceResult,
+  Run,
+  RunStatus,
+  SignalOptions,
+  StartOptions,
+  StepContext,
+  StepOptions,
+  Stored,
+  UndoOptions,
+  WaitOptions,
+  WaitResult,
+  WorkflowFunction,
+  WorkflowTarget,
+  WorkflowWorkOptions,
+} from './workflow/types.ts'
+export type { WorkflowClient } from './workflow/workflow-client.ts'

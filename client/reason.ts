@@ -52,7 +52,7 @@ export function isInterruption(error: unknown, stopReason: unknown): boolean {
 }
 
 /** The error and its causes. The cause of an `AggregateError` is its first error. */
-function chainOf(error: unknown): Error[] {
+export function chainOf(error: unknown): Error[] {
   const chain: Error[] = []
   for (let one = error; isError(one) && chain.length <= CAUSES_MAX; one = one.cause ?? (one as Partial<AggregateError>).errors?.[0])
     chain.push(one)

@@ -22,6 +22,7 @@ const NODE_SERVICES = [
   'Replica',
   'RouteCoordinator',
   'TransactionCoordinator',
+  'WorkflowCoordinator',
 ]
 
 export function isForClients({ name }: ServiceDescriptorProto): boolean {

@@ -1,6 +1,6 @@
 /**
- * Inspects and shortens the waits of a single node: delayed records, schedules, job backoffs and expiries, rate limits and webhook circuit breakers.
- * Backoffs share their clock with leases, so their end times are moved instead of the clock.
+ * Inspects and shortens the waits of a single node: delayed records, schedules, runs, job backoffs and expiries, rate limits and webhook
+ * circuit breakers. Backoffs of jobs share their clock with leases, so their end times are moved instead of the clock.
  */
 import type { Broker } from '../broker/broker.ts'
 import { earlierHold } from '../broker/queues/limits/key-holds.ts'
@@ -8,7 +8,7 @@ import { Draft } from '../broker/queues/state/draft.ts'
 import { finishOverdue } from '../broker/queues/state/option-decisions.ts'
 import { expiryOf } from '../broker/queues/state/option-state.ts'
 import type { Job, QueueRecord, QueueState } from '../broker/queues/state/queue-state.ts'
-import { QUEUE_STATE_TOPIC, SCHEDULED_TOPIC } from '../protocol/naming/internal-topics.ts'
+import { QUEUE_STATE_TOPIC, RUNS_TOPIC, SCHEDULED_TOPIC } from '../protocol/naming/internal-topics.ts'
 
 export class NodeWaits {
   readonly #broker: Broker
@@ -23,28 +23,32 @@ export class NodeWaits {
 
   /** Whether the node is loading its state or delivering due records. */
   get isDelivering(): boolean {
-    const { view, queues } = this.#broker
+    const { view, queues, workflows } = this.#broker
     const isLoading = (topic: string, count = 0): boolean => count < (view.image.topics.get(topic)?.partitions.length ?? 0)
     return (
       isLoading(SCHEDULED_TOPIC, this.#shards.filter(({ isBusy }) => !isBusy).length) ||
-      isLoading(QUEUE_STATE_TOPIC, queues.coordinator.shards().length)
+      isLoading(QUEUE_STATE_TOPIC, queues.coordinator.shards().length) ||
+      isLoading(RUNS_TOPIC, workflows.runs.active().length) ||
+      workflows.nextDueMs <= workflows.runs.nowMs()
     )
   }
 
   get isServingWorkers(): boolean {
-    return this.#queues.some(({ isBusy }) => isBusy)
+    return this.#queues.some(({ isBusy }) => isBusy) || this.#broker.workflows.calls.isReporting
   }
 
   get isDeadLettering(): boolean {
     return this.#states.some(({ state }) => state.counts.dead > 0)
   }
 
-  /** One id for each attempt of a job or webhook delivery that is in progress. */
+  /** One id for each attempt of a job, step or webhook delivery that is in progress. */
   leases(): string[] {
-    return this.#states.flatMap(({ state }) => {
+    const jobs = this.#states.flatMap(({ state }) => {
       const leased = state.counts.leased === 0 ? [] : jobsOf(state).filter(([, job]) => job.state === 'leased')
       return leased.map(([offset, { attempts }]) => JSON.stringify([state.queueId, offset, attempts]))
     })
+    const runs = this.#broker.workflows.runs.active().flatMap(({ busy }) => [...busy].filter(({ lease }) => lease !== undefined))
+    return [...jobs, ...runs.map(({ key, length }) => `${key} ${length}`)]
   }
 
   /** The time until the next delayed record or schedule is due. Infinity if there is none. */
@@ -52,10 +56,11 @@ export class NodeWaits {
     return minimum(this.#shards.map((shard) => shard.nextDueMs - shard.nowMs()))
   }
 
-  /** The time until the next backoff or wait for a rate limit ends, or a job expires. Infinity if there is none. */
+  /** The time until the next backoff, wait of a run or wait for a rate limit ends, or a job expires. Infinity if there is none. */
   untilRetryMs(): number {
-    const { runtime, time, webhooks } = this.#broker
+    const { runtime, time, webhooks, workflows } = this.#broker
     return minimum([
+      workflows.nextDueMs - workflows.runs.nowMs(),
       ...this.#states.flatMap(({ state, nowMs }) => backoffsOf(state).map(([, job]) => job.timeMs - nowMs)),
       ...this.#states.flatMap(({ state, nowMs }) => jobsOf(state).map(([, job]) => expiryOf(job) - nowMs)),
       ...this.#states.map(({ state, nowMs }) => (state.options.keyHolds.nextEndMs ?? Number.POSITIVE_INFINITY) - nowMs),
@@ -85,6 +90,7 @@ export class NodeWaits {
     for (const shard of this.#shards) shard.clockAdvanced()
     for (const queue of this.#queues) queue.skip(ms)
     webhooks.skip(ms)
+    this.#broker.workflows.wakeDue()
   }
 
   get #shards() {

@@ -19,6 +19,7 @@ import { SCHEDULE_METHODS } from './schedules.ts'
 import { SCHEMA_METHODS } from './schemas.ts'
 import { TRANSACTION_METHODS } from './transactions.ts'
 import { WEBHOOK_METHODS } from './webhooks.ts'
+import { WORKFLOW_METHODS } from './workflows.ts'
 
 export const METHODS: MethodTable<Broker> = {
   ...ACCESS_METHODS,
@@ -38,6 +39,7 @@ export const METHODS: MethodTable<Broker> = {
   ...SCHEMA_METHODS,
   ...TRANSACTION_METHODS,
   ...WEBHOOK_METHODS,
+  ...WORKFLOW_METHODS,
 }
 
 /** The permissions of the methods that clients call with credentials. When ACLs are enforced, they are refused any other method. */

@@ -10,6 +10,8 @@ const TASKS = [
   'queue-filter',
   'job-resumption',
   'queue-dependencies',
+  'workflow-runs',
+  'job-output',
   'message-move',
   'exchange-queues',
   'exchange-dead-letters',

@@ -23,7 +23,7 @@ const ACCESS_ENTRY_BYTES = 512
 
 const MIB = 1024 * 1024
 
-export type CoordinatorKind = 'groups' | 'queues' | 'transactions' | 'delayed_records' | 'schemas'
+export type CoordinatorKind = 'groups' | 'queues' | 'transactions' | 'delayed_records' | 'schemas' | 'workflows' | 'job_output'
 export type StateKind = CoordinatorKind | 'partitions' | 'access' | 'exchanges'
 
 export interface ItemKind {

@@ -13,6 +13,7 @@ import type { Metrics } from '../telemetry/metrics.ts'
 import type { HealthReason } from '../telemetry/warnings.ts'
 import * as transactions from '../transactions/monitoring.ts'
 import * as webhooks from '../webhooks/monitoring.ts'
+import * as workflows from '../workflows/monitoring.ts'
 import * as partitions from '../partitions/monitoring.ts'
 import * as deadLetters from '../queues/dead-letters/monitoring.ts'
 import * as records from '../records/monitoring.ts'
@@ -35,7 +36,8 @@ export type MonitoringDeps = PartitionServices &
   webhooks.WebhookMonitoringDeps &
   limits.CountLimitsDeps &
   retention.RetentionMonitoringDeps &
-  schedules.ScheduleMonitoringDeps
+  schedules.ScheduleMonitoringDeps &
+  workflows.WorkflowMonitoringDeps
 
 /** The exports of a feature's `monitoring.ts`. */
 interface Monitoring {
@@ -62,6 +64,7 @@ export const FEATURES: Readonly<Record<string, Monitoring>> = {
   exchanges,
   retention,
   schedules,
+  workflows,
   records,
   archive,
 }

@@ -4,7 +4,7 @@
  */
 import { CompactionPace } from '../../log/compaction/compaction-pace.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { isInternalTopic, SCHEDULED_TOPIC } from '../../protocol/naming/internal-topics.ts'
+import { isInternalTopic, JOB_OUTPUT_TOPIC, RUNS_TOPIC, SCHEDULED_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { NodeConfig } from '../config/node-config.ts'
@@ -156,7 +156,7 @@ export class CompactionLoop {
   }
 }
 
-/** The log of delayed records does not count: it holds the records themselves, so it can be as large as any topic. */
+/** Delayed records and journals do not count: their logs hold the data itself, so they can be as large as any topic. */
 function isStateLog({ topic }: Partition): boolean {
-  return isInternalTopic(topic) && topic !== SCHEDULED_TOPIC
+  return isInternalTopic(topic) && ![SCHEDULED_TOPIC, RUNS_TOPIC, JOB_OUTPUT_TOPIC].includes(topic)
 }

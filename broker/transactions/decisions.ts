@@ -265,6 +265,7 @@ function abortReason(current: TransactionalProducer, client: ProducerEpoch): str
 
 function nameOf(participant: Participant): string {
   if (participant.kind === 'delayed') return `the delayed records of ${participant.topic}`
+  if (participant.kind === 'run') return `a run of ${participant.topic}`
   return participant.kind === 'group' ? `group ${participant.group}` : `${participant.topic}-${participant.partition}`
 }
 

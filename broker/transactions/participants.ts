@@ -27,8 +27,15 @@ export interface DelayedParticipant extends Pick<PartitionParticipant, 'topic' |
   readonly offset: number
 }
 
+/** A workflow run that has staged entries. `group` is set if they are from its worker. */
+export interface RunParticipant extends Pick<PartitionParticipant, 'topic' | 'topicId'> {
+  readonly kind: 'run'
+  readonly id: string
+  readonly group?: string
+}
+
 /** A participant whose pending writes are in the state of a coordinator. */
-export type CoordinatedParticipant = GroupParticipant | QueueParticipant | DelayedParticipant
+export type CoordinatedParticipant = GroupParticipant | QueueParticipant | DelayedParticipant | RunParticipant
 
 export type Participant = PartitionParticipant | CoordinatedParticipant
 
@@ -71,6 +78,7 @@ export function memoryOfParticipants(participants: Participants & { readonly siz
 export function participantKey(participant: Participant): string {
   if (participant.kind === 'group') return `group ${participant.group}`
   if (participant.kind === 'delayed') return `delayed ${participant.topicId} ${participant.offset}`
+  if (participant.kind === 'run') return `run ${participant.topicId} ${participant.group ?? ''} ${participant.id}`
   return `${participant.topicId} ${participant.partition} ${groupOf(participant) ?? ''}`
 }
 
@@ -85,8 +93,9 @@ export function toParticipantSets(participants: Iterable<Participant>): Particip
     const { topic, topicId } = participant.kind === 'group' ? { topic: '', topicId: '' } : participant
     const group = groupOf(participant) ?? ''
     const key = `${topicId} ${topic} ${group}`
-    const set = sets.get(key) ?? { group, topic, topicId, partitions: [], delayedBatches: [] }
+    const set = sets.get(key) ?? { group, topic, topicId, partitions: [], delayedBatches: [], runs: [] }
     if (participant.kind === 'delayed') set.delayedBatches.push(participant.offset)
+    else if (participant.kind === 'run') set.runs.push(participant.id)
     else if (participant.kind !== 'group') set.partitions.push(participant.partition)
     sets.set(key, set)
   }
@@ -94,17 +103,19 @@ export function toParticipantSets(participants: Iterable<Participant>): Particip
 }
 
 export function fromParticipantSets(sets: readonly ParticipantSet[]): Participant[] {
-  return sets.flatMap(({ group, topic, topicId, partitions, delayedBatches }): Participant[] => {
+  return sets.flatMap(({ group, topic, topicId, partitions, delayedBatches, runs }): Participant[] => {
     if (topic === '') return [{ kind: 'group', group }]
-    if (group !== '') return partitions.map((partition) => ({ kind: 'queue', group, topic, topicId, partition }))
+    const ofRuns = runs.map((id) => ({ kind: 'run', topic, topicId, id, ...(group !== '' && { group }) }) as const)
+    if (group !== '') return [...partitions.map((partition) => ({ kind: 'queue', group, topic, topicId, partition }) as const), ...ofRuns]
     return [
       ...partitions.map((partition) => ({ kind: 'partition', topic, topicId, partition }) as const),
       ...delayedBatches.map((offset) => ({ kind: 'delayed', topic, topicId, offset }) as const),
+      ...ofRuns,
     ]
   })
 }
 
-/** The group of a consumer group or a queue. */
+/** The group of a consumer group, of a queue, or of a run's worker. */
 export function groupOf(participant: Participant): string | undefined {
   return 'group' in participant ? participant.group : undefined
 }

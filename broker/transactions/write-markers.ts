@@ -12,7 +12,7 @@ import type { Target } from '../records/router.ts'
 import { type Marker, markerToAppend } from './markers.ts'
 import { type CoordinatedParticipant, fromParticipantSets, type Participant, type PartitionParticipant } from './participants.ts'
 
-/** A group, a queue or delayed records as a participant. Those features are higher layers, so they implement this interface. */
+/** A group, a queue, delayed records or a run as a participant. Those features are higher layers, so they implement this interface. */
 export interface MarkerReceiver {
   /** The partition whose leader must receive the marker. */
   locate(): Promise<Target>

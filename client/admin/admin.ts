@@ -30,6 +30,7 @@ import { AmqpAdmin } from './amqp-admin.ts'
 import { ArchiveAdmin } from './archive-admin.ts'
 import { MirrorAdmin } from './mirror-admin.ts'
 import { RouteAdmin } from './route-admin.ts'
+import { WorkflowAdmin } from './workflow-admin.ts'
 import { ScheduleAdmin } from './schedule-admin.ts'
 import { alterTopicConfigs, type CreatedTopic, type CreateTopicOptions, createTopic, deleteTopic, growTopic } from './topic-changes.ts'
 import { nameOf, type TopicName } from '../topic.ts'
@@ -203,6 +204,8 @@ export class Admin {
   readonly push: PushAdmin
   /** Manages routes, which copy matching records to another topic. */
   readonly routes: RouteAdmin
+  /** Lists workflows. */
+  readonly workflows: WorkflowAdmin
   /** Manages the exchanges, queues and bindings of AMQP clients. */
   readonly amqp: AmqpAdmin
   /** Previews destructive changes, and confirms them. */
@@ -226,6 +229,7 @@ export class Admin {
     this.schedules = new ScheduleAdmin(client)
     this.push = new PushAdmin(client)
     this.routes = new RouteAdmin(client)
+    this.workflows = new WorkflowAdmin(client)
     this.amqp = new AmqpAdmin(client)
     this.previews = new PreviewAdmin(client)
     this.mirrors = new MirrorAdmin(client)

@@ -15,7 +15,7 @@ export class OffsetEnlistment implements Enlistment {
 
   /** With `requireStable`, staging waits for other transactions with these partitions, so that the `results` include their outcome. */
   constructor(group: string, commits: Commits, requireStable = false) {
-    this.participant = { group, topic: '', topicId: '', partitions: [], delayedBatches: [] }
+    this.participant = { group, topic: '', topicId: '', partitions: [], delayedBatches: [], runs: [] }
     this.#commits = commits
     this.#requireStable = requireStable
   }

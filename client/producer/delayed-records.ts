@@ -189,7 +189,14 @@ export class DelayedRecords {
       const { producerId, epoch } = this.#staging.producer
       const control = { signal, timeoutMs: remainingMs(), onAttempt }
       const staged = await this.#client.call('stageDelayedRecords', { ...content, producerId, epoch }, control)
-      this.#staging.staged({ group: '', topic: topic.name, topicId: staged.topicId, partitions: [], delayedBatches: [...staged.batches] })
+      this.#staging.staged({
+        group: '',
+        topic: topic.name,
+        topicId: staged.topicId,
+        partitions: [],
+        delayedBatches: [...staged.batches],
+        runs: [],
+      })
       return staged
     }
     const producer = (topic.producer ??= {

@@ -25,7 +25,12 @@ export class AckEnlistment implements Enlistment {
       topicId: '',
       partitions: [...new Set(Array.from(this.leases, ({ partition }) => partition))],
       delayedBatches: [],
+      runs: [],
     }
+  }
+
+  async admit(): Promise<void> {
+    for (const { output } of this.leases) if (output !== undefined) await output.flush()
   }
 
   /** Rejects with `INVALID_RECORD_STATE` if one of the leases has ended. */

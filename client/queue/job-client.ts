@@ -4,13 +4,16 @@ import { JobState, type JobStatus as JobStatusMessage } from '../../protocol/gen
 import { parseCustomId, qualifiedId, queueRefOf } from '../../protocol/jobs/custom-ids.ts'
 import { parseJobId } from '../../protocol/jobs/job-ids.ts'
 import { isFinalState, JOB_STATE_NAMES, type JobStateName, missingResultError, reasonWithCause } from '../../protocol/jobs/job-states.ts'
+import { followJob } from '../../protocol/journals/output.ts'
 import { type Duration, parseDuration } from '../../protocol/text/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
+import { checkOutputOptions, itemOf, type OutputItem, type OutputOptions } from '../journals/output-items.ts'
 import { checkCall, checkKnown, type KnownOptions } from '../known-options.ts'
 import { decodeField } from '../serialization.ts'
 import type { Codec } from '../topic.ts'
 import { parseJson } from '../plain-json.ts'
 import { jobPollsOf, selectJobs } from './job-polls.ts'
+import { outputCallsOf } from './output-calls.ts'
 import type { QueueName } from './types.ts'
 import { withJson } from '../json-form.ts'
 import { exactInteger } from '../consumer/positions.ts'
@@ -165,6 +168,46 @@ export class JobClient<Result> {
   async runNow(job: JobId | string, options: Pick<ResultOptions, 'signal'>): Promise<boolean> {
     checkCall(options, 'runNow')
     return (await this.#client.call('runJobNow', { ...this.#queue, ...this.#check(job) }, options)).applied
+  }
+
+  async *output(job: JobId | string, options: OutputOptions): AsyncGenerator<OutputItem<Result>, void, undefined> {
+    checkOutputOptions(options)
+    const { signal } = options
+    const checked = this.#check(job)
+    const id = parseCustomId(checked.id) === undefined ? checked.id : await this.#generatedIdOf(checked.id as string, signal)
+    const queue = { ...this.#queue, partition: id === undefined ? checked.partition : parseJobId(id).partition }
+    const key = id ?? checked.offset
+    const followed = (message: JobStatusMessage) => ({
+      ...{ message, state: JOB_STATE_NAMES[message.state] ?? 'finished', reason: message.reason, attempts: message.attempts },
+      ...(message.duplicateOf ?? { partition: queue.partition, offset: message.offset }),
+    })
+    const request = { ...queue, ...selectJobs([key]), maxWaitMs: 0, finishedOnly: false }
+    const onWarning = (message: string): void => this.#warn(message, {})
+    const waiting = { timeoutMs: undefined, onProgress: undefined, onWarning }
+    const events = followJob(
+      {
+        ...{ name: checked.id ?? { ...queue, offset: checked.offset }, timers: this.#client.runtime.timers, signal },
+        status: async () => followed((await this.#client.call('describeJobs', request, { signal })).jobs[0] as JobStatusMessage),
+        finished: (own) =>
+          jobPollsOf(this.#client, queue)
+            .finished(key, { ...waiting, signal: own })
+            .then(followed),
+        read: (place, from, own) => outputCallsOf(this.#client, this.#queue).read(place, from, own ?? signal, own !== undefined),
+      },
+      options.from,
+    )
+    for await (const event of events) {
+      if (event.type !== 'end') yield itemOf(event)
+      else {
+        const { state, reason, result } = await this.#decode(queue.partition, event.outcome.message, checked.id)
+        yield { id: event.id, type: 'end', state, reason, result }
+      }
+    }
+  }
+
+  /** Decodes the result of a job, which was read in another way. */
+  async decodeResult(result: Buffer | undefined): Promise<Result | undefined> {
+    return result && ((await decodeField(this.#codec, result, this.#client, this.#queue.topic, 0, { offset: 0 }, 'result')) as Result)
   }
 
   /** Waits are shared by partition, which a custom id does not name. */

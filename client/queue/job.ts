@@ -41,6 +41,10 @@ export class DeliveredJob<K, V> extends StoredMessage<K, V> implements RunningJo
     this.#progress = replacement
   }
 
+  get write(): RunningJob<K, V>['write'] {
+    return (chunk) => this.#worker.write(this.#lease, chunk)
+  }
+
   get after(): readonly string[] {
     return this.#lease.options?.after ?? NO_DEPENDENCIES
   }

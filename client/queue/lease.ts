@@ -6,6 +6,7 @@ import type { JobHeaders } from '../../protocol/jobs/job-headers.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import type { Operation } from '../tracing/operation.ts'
 import type { Delivery } from './lease-holder.ts'
+import type { OutputWriter } from './output-calls.ts'
 
 export class Lease {
   readonly delivery: Delivery
@@ -34,6 +35,8 @@ export class Lease {
   isInTransaction = false
   /** The encoded result, which is sent with the acknowledgement. Undefined if the worker reports no results. */
   result: Buffer | null | undefined
+  /** Set by the first `write`. The job is settled only after its output. */
+  output: OutputWriter | undefined
   /** The stack trace that is sent with a failure. */
   stack: string | undefined
   /** The JSON text of the latest progress. It is sent again with each extension, because a new coordinator does not have it. */

@@ -3,6 +3,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { checkCustomId, formatCustomId } from '../../protocol/jobs/custom-ids.ts'
 import { Filter } from '../../protocol/records/filter.ts'
 import type { ClusterClient } from '../cluster-client.ts'
+import type { OutputItem, OutputOptions } from '../journals/output-items.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import { type Codec, type CodecLike, codecOf, type ReadTopic, refOf, type TopicRef } from '../topic.ts'
 import type { Addable, AddOptions } from './add-types.ts'
@@ -214,6 +215,11 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
    */
   result(job: JobId | string, options: ResultOptions = {}): Promise<Result> {
     return this.#jobs.result(job, options)
+  }
+
+  /** Yields what the job writes, as it is written, and then its outcome. Throws `RESULT_EXPIRED` if the output is no longer stored. */
+  output(job: JobId | string, options: OutputOptions = {}): AsyncGenerator<OutputItem<Result>, void, undefined> {
+    return this.#jobs.output(job, options)
   }
 
   /**

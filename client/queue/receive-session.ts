@@ -151,7 +151,9 @@ export class ReceiveSession<K, V> {
   ): Pick<ReceivedJob<K, V, unknown>, 'ack' | 'retry' | 'reject' | 'release' | 'rateLimited' | 'extend'> & Enlistable {
     const settle = (outcome: JobOutcome, details?: { readonly afterMs?: number; readonly reason?: string }): Promise<void> => {
       this.#unsettled.delete(lease)
-      return this.#worker.settle(lease, outcome, details)
+      if (lease.output === undefined) return this.#worker.settle(lease, outcome, details)
+      const flushed = outcome === JobOutcome.DONE ? lease.output.flush() : lease.output.flush().catch(() => {})
+      return flushed.then(() => this.#worker.settle(lease, outcome, details))
     }
     return {
       ack: async (result) => {

@@ -21,6 +21,11 @@ export interface RunningJob<K, V> extends Job<K, V> {
    * the queue's `results` option.
    */
   progress(progress: unknown): void
+  /**
+   * Appends any JSON value of at most 64 KiB to the job's output, which `queue.output` reads. It is sent in the background, and is durable
+   * before the job is settled. Throws beyond 16 MiB in one attempt.
+   */
+  write(chunk: unknown): void
   /** The ids of the job's dependencies, grouped by queue. */
   readonly after: readonly string[]
   /** The results of the dependencies in `queue`, in the order of the `after` option. Rejects like `queue.result` if one has none. */
@@ -36,7 +41,7 @@ export interface BatchJob<K, V> extends RunningJob<K, V> {
 }
 
 /** The copy of a job that a handler in a thread receives. */
-export type ThreadJob<K, V> = Omit<Job<K, V>, 'toJSON'> & Pick<RunningJob<K, V>, 'progress' | 'after'>
+export type ThreadJob<K, V> = Omit<Job<K, V>, 'toJSON'> & Pick<RunningJob<K, V>, 'progress' | 'write' | 'after'>
 
 /** A job from `receive`. The application must settle it once, with `ack`, `retry`, `reject` or `release`, or with `tx.ack`. */
 export interface ReceivedJob<K, V, Result = unknown> extends RunningJob<K, V> {

@@ -249,8 +249,11 @@ export class WorkSession<K, V> {
     try {
       const returned = await (timeout === undefined ? handling : Promise.race([handling, timeout.promise]).finally(timeout.cancel))
       if (this.#settings.results !== undefined && !signal.aborted) await this.#keepResult(lease, returned)
+      if (lease.output !== undefined) await lease.output.flush()
       if (lease.isAborted) throw signal.reason
     } catch (error) {
+      // The output of a failed attempt may explain the failure.
+      if (lease.output !== undefined && error !== timeout?.error) await lease.output.flush().catch(() => {})
       this.#running.delete(lease)
       output?.discard()
       operation?.fail(signal.aborted ? signal.reason : error)

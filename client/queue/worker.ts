@@ -19,6 +19,7 @@ import { waitAtMost, withRetries } from '../../protocol/retry.ts'
 import { JobDecoder } from './job-decoder.ts'
 import { encodeProgress, prepareResults } from './job-output.ts'
 import { Lease, type PendingSettlement } from './lease.ts'
+import { OutputWriter } from './output-calls.ts'
 import type { InFlightRequest } from './queue-partition.ts'
 import { RequestScheduler } from './request-scheduler.ts'
 import type { WorkerSettings } from './settings.ts'
@@ -257,6 +258,15 @@ export class Worker {
       if (lease.state !== 'ended') this.settle(lease, JobOutcome.PROGRESS).catch(() => {})
     })
     this.#timers.add(timer)
+  }
+
+  /** Appends a chunk to the output of a job. It is dropped once the job is settled or aborted. */
+  write(lease: Lease, chunk: unknown): void {
+    const { partition, record, attempt, signal } = lease
+    if (lease.state === 'ended' || lease.isAborted) return
+    const job = { id: `${partition}-${record.offset}`, name: jobName(this.#settings, lease), attempt, signal }
+    lease.output ??= new OutputWriter(this.#client, this.#settings, job)
+    lease.output.write(chunk)
   }
 
   /** Ends a lease because the transaction that acknowledged the job has committed. */

@@ -42,6 +42,19 @@ export function processSpan({ topic, partition, offset, count, group, attempt }:
   return { name: `process ${topic}`, kind: SPAN_KIND.consumer, attributes }
 }
 
+export interface TracedStep {
+  readonly topic: string
+  readonly runId: string
+  readonly name: string
+  readonly attempt: number
+}
+
+/** The name of the step is an attribute, because such names can be as many as the items of a loop. */
+export function stepSpan({ topic, runId, name, attempt }: TracedStep, client: Attributes): SpanDescription {
+  const step = { 'messaging.message.conversation_id': runId, 'messaging.tidemark.step': name, 'messaging.tidemark.attempt': attempt }
+  return { name: `process ${topic}`, kind: SPAN_KIND.consumer, attributes: { ...operationAttributes('process', topic, client), ...step } }
+}
+
 export function transactionSpan(client: Attributes): SpanDescription {
   return { name: 'transaction', kind: SPAN_KIND.client, attributes: { ...client, 'messaging.operation.name': 'transaction' } }
 }

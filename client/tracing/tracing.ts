@@ -9,7 +9,16 @@ import { VERSION } from '../../protocol/version.ts'
 import type { MessageBatch } from '../consumer/messages.ts'
 import { type EncodedRecord, isEncoded } from '../producer/record-encoding.ts'
 import type { Message } from '../types.ts'
-import { clientAttributes, processSpan, type SpanDescription, sendSpan, TOMBSTONE, transactionSpan } from './conventions.ts'
+import {
+  clientAttributes,
+  processSpan,
+  type SpanDescription,
+  sendSpan,
+  stepSpan,
+  TOMBSTONE,
+  type TracedStep,
+  transactionSpan,
+} from './conventions.ts'
 import type { ProcessEvent, SendEvent } from './events.ts'
 import {
   type Attributes,
@@ -146,6 +155,18 @@ export class Tracing {
     if (typeof item?.topic !== 'string' || !('messages' in item || 'headers' in item) || typeof work !== 'function')
       throw new TidemarkError('USAGE', 'trace requires a message, job or batch, and a function: trace(message, async () => { ... })')
     return this.startProcess(item, group, true)?.complete(work) ?? work()
+  }
+
+  /** Starts the span with which a run begins, in the active context. */
+  startRun(topic: string): Operation | undefined {
+    const sdk = this.#sdk()
+    return sdk && new Operation(this.#startSpan(sdk, sendSpan({ topic, count: 1 }, this.#client), activeContext(sdk)), undefined)
+  }
+
+  /** Starts an attempt of a step, in the trace of its run. */
+  startStep(step: TracedStep, headers: () => readonly HeaderEntry[]): Operation | undefined {
+    const sdk = this.#sdk()
+    return sdk && new Operation(this.#startSpan(sdk, stepSpan(step, this.#client), extract(sdk, ROOT_CONTEXT, headers())), undefined)
   }
 
   transaction<T>(run: () => Promise<T>): Promise<T> {

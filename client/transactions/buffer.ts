@@ -1,5 +1,6 @@
 /** Implements `Transaction`: keeps encoded records and acknowledgements in memory until they are committed. */
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
+import type { RunMessage } from '../../protocol/gen/tidemark/v1/workflows.ts'
 import { parseDuration } from '../../protocol/text/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import type { MessageBatch } from '../consumer/messages.ts'
@@ -8,6 +9,8 @@ import type { AddOptions } from '../queue/add-types.ts'
 import { ADDERS } from '../queue/job-adder.ts'
 import { refOf, type WrittenTopic } from '../topic.ts'
 import type { Message, OutgoingRecord } from '../types.ts'
+import { type Messages, messagesOf } from '../workflow/messages.ts'
+import type { SignalOptions, StartOptions } from '../workflow/types.ts'
 import { type Enlistable, isEnlistable } from './enlistment.ts'
 import type { Transaction } from './types.ts'
 import { checkRecords, RECORD_FIELD_HINTS } from '../producer/record-checks.ts'
@@ -138,6 +141,32 @@ export class TransactionBuffer implements Transaction {
     } catch (error) {
       throw this.#fail(error)
     }
+  }
+
+  start(workflow: object, input: unknown, options: StartOptions = {}): Promise<string> {
+    return this.#addMessage(workflow, 'tx.start', (messages) => messages.start(input, options))
+  }
+
+  signal(workflow: object, id: string, event: string, value: unknown, options: SignalOptions<unknown> = {}): Promise<void> {
+    const added = this.#addMessage(workflow, 'tx.signal', (messages) => messages.signal(id, event, value, options)).then(() => {})
+    added.catch(() => {})
+    return added
+  }
+
+  /** Adds a start or a signal after the earlier ones, and resolves with the id of its run. The result may be ignored, as for `send`. */
+  #addMessage(workflow: object, call: string, build: (messages: Messages) => Promise<RunMessage>): Promise<string> {
+    if (this.#isClosed) return Promise.reject(closedError())
+    let id = ''
+    const add = async (earlier: Promise<void> | undefined): Promise<void> => {
+      const messages = messagesOf(workflow, call)
+      const [message] = await Promise.all([build(messages), earlier])
+      if (this.#failure !== undefined) throw this.#failure
+      id = message.id
+      this.#acknowledged.push(messages.calls.enlistable(message))
+    }
+    const added = this.#track(add(this.#pending)).then(() => id)
+    added.catch(() => {})
+    return added
   }
 
   #submitTraced(topic: string, encoded: readonly (EncodedRecord | Promise<EncodedRecord>)[]): Promise<void> {

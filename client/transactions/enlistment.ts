@@ -36,6 +36,8 @@ export interface Enlistments {
 export const ENLIST: unique symbol = Symbol('enlist')
 
 export interface Enlistable {
+  /** Set for a start or a signal of a run, which acknowledges nothing. */
+  readonly isRunMessage?: true
   /**
    * Adds this message or job to the enlistment of its owner. Called when the transaction starts to commit, and not at all if its function
    * throws. An exception fails the transaction.

@@ -20,9 +20,9 @@ export class Participants {
   readonly #enlisted: ParticipantSet[] = []
   #count = 0
 
-  /** Adds a consumer group, the partitions of a queue, or batches of delayed records. Throws `LIMIT_EXCEEDED`. */
+  /** Adds a consumer group, the partitions of a queue, batches of delayed records, or runs. Throws `LIMIT_EXCEEDED`. */
   enlist(set: ParticipantSet): void {
-    this.#reserve(Math.max(1, set.partitions.length + set.delayedBatches.length))
+    this.#reserve(Math.max(1, set.partitions.length + set.delayedBatches.length + set.runs.length))
     this.#enlisted.push(set)
   }
 
@@ -59,6 +59,7 @@ export class Participants {
       topicId: (isCommit && topicId && topicIdOf(topicId)) || '',
       partitions: [...(isCommit ? acknowledged : sequences.keys())],
       delayedBatches: [],
+      runs: [],
     }))
     return [...written, ...this.#enlisted]
   }
@@ -67,7 +68,7 @@ export class Participants {
     if (this.#count + count > PARTICIPANTS_MAX)
       throw new TidemarkError(
         'LIMIT_EXCEEDED',
-        `a transaction can include at most ${PARTICIPANTS_MAX} partitions and groups; a batch of delayed records counts as one`,
+        `a transaction can include at most ${PARTICIPANTS_MAX} partitions and groups; a batch of delayed records or a run counts as one`,
       )
     this.#count += count
   }

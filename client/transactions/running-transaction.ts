@@ -127,7 +127,8 @@ export class RunningTransaction {
     if (error !== undefined) throw error
   }
 
-  #reportEarlyFailure(acknowledged: readonly Enlistable[]): void {
+  #reportEarlyFailure(enlistables: readonly Enlistable[]): void {
+    const acknowledged = enlistables.filter(({ isRunMessage }) => isRunMessage !== true)
     for (const listener of this.#parts.client.earlyFailureListeners) listener(acknowledged)
   }
 

@@ -3,8 +3,10 @@ import type { CompressionName } from '../../protocol/compression/compression.ts'
 import type { Duration, Size } from '../../protocol/text/units.ts'
 import type { MessageBatch } from '../consumer/messages.ts'
 import type { AddOptions, JobTarget } from '../queue/add-types.ts'
-import type { WrittenTopic } from '../topic.ts'
+import type { CodecOption, WrittenBy, WrittenTopic } from '../topic.ts'
 import type { Message, OutgoingRecord } from '../types.ts'
+import type { EventCodecs } from '../workflow/definition.ts'
+import type { SignalOptions, StartOptions, WorkflowTarget } from '../workflow/types.ts'
 
 /** A record to send in a transaction. Its `delay` begins between the call of `send` and the commit. */
 export type TransactionRecord<K, V> = OutgoingRecord<K, V>
@@ -24,6 +26,20 @@ export interface Transaction {
   ): Promise<void>
   /** Adds a job to a queue, and resolves with its id. Later jobs of the transaction can depend on it. It exists once the transaction commits. */
   add<K, V>(queue: JobTarget<K, V>, value: NoInfer<V> | null, options?: AddOptions<NoInfer<K>>): Promise<string>
+  /** Starts a run of a workflow when the transaction commits, unless a run with its id exists by then. Resolves with the id. */
+  start<Input extends CodecOption, Result extends CodecOption, Events extends EventCodecs>(
+    workflow: WorkflowTarget<Input, Result, Events>,
+    input: WrittenBy<Input>,
+    options?: StartOptions,
+  ): Promise<string>
+  /** Sends an event to a run when the transaction commits. The transaction fails with `UNKNOWN_RUN` or `RUN_FINISHED` like `signal`. */
+  signal<Input extends CodecOption, Result extends CodecOption, Events extends EventCodecs, Event extends keyof Events & string>(
+    workflow: WorkflowTarget<Input, Result, Events>,
+    id: string,
+    event: Event,
+    value: WrittenBy<Events[Event]>,
+    options?: SignalOptions<WrittenBy<Input>>,
+  ): Promise<void>
   /**
    * Acknowledges a job from a queue, or commits the offset of a message or batch from a consumer group, as part of the transaction. The
    * offset also covers all earlier messages of the partition. The consumer needs `commit: 'manual'`, which is the default of the iterator.

@@ -61,6 +61,10 @@ const OPTIONS: grpc.ChannelOptions = {
   'grpc.client_idle_timeout_ms': IDLE_MS,
 }
 
+/** The calls on the path of every transaction, job result or workflow step. */
+const STREAMED_CALLS = new Set<keyof UnaryCalls>(['endTransaction', 'sendToRuns', 'startRecordRuns', 'appendToRuns', 'writeJobOutput'])
+const LONG_POLLS = new Set<keyof UnaryCalls>(['describeJobs', 'leaseRuns', 'readRuns', 'readJobOutput'])
+
 type Definition = grpc.MethodDefinition<unknown, unknown>
 
 /** The definitions of the loaded services, by method name. The services that few applications use are loaded on their first call. */
@@ -254,7 +258,7 @@ class GrpcConnection implements Connection {
     this.#openCalls++
     return new Promise((resolve, reject) => {
       // Heartbeats and waits for jobs are long polls. Count them as streams, so that they cannot exhaust a channel and block other calls.
-      const isLongPoll = name === 'heartbeat' || name === 'describeJobs'
+      const isLongPoll = name === 'heartbeat' || LONG_POLLS.has(name)
       const channel = isLongPoll ? this.#channelWithCapacity('calls') : this.#channels[0]
       const call = channel.client.makeUnaryRequest(
         definition.path,
@@ -475,6 +479,5 @@ class GrpcConnection implements Connection {
 
 /** Whether a call may use the call stream. It cannot be cancelled there, so a long poll must be short. */
 function isStreamable(name: keyof UnaryCalls, request: unknown): boolean {
-  if (name !== 'describeJobs') return name === 'endTransaction'
-  return (request as UnaryCalls['describeJobs'][0]).maxWaitMs <= STREAMED_WAIT_MS_MAX
+  return STREAMED_CALLS.has(name) || (LONG_POLLS.has(name) && (request as { readonly maxWaitMs: number }).maxWaitMs <= STREAMED_WAIT_MS_MAX)
 }

@@ -6,6 +6,7 @@ import type { BacklogsService } from './tidemark/v1/backlogs.ts'
 import type { ClusterService } from './tidemark/v1/cluster.ts'
 import type { DeadLettersService } from './tidemark/v1/dead_letters.ts'
 import type { GroupsService } from './tidemark/v1/groups.ts'
+import type { JobOutputService } from './tidemark/v1/workflows.ts'
 import type { JobsService } from './tidemark/v1/jobs.ts'
 import type { LogService } from './tidemark/v1/log.ts'
 import type { MirrorsService } from './tidemark/v1/mirrors.ts'
@@ -18,6 +19,7 @@ import type { SchedulesService } from './tidemark/v1/schedules.ts'
 import type { SchemasService } from './tidemark/v1/schemas.ts'
 import type { TransactionAdminService } from './tidemark/v1/transaction_admin.ts'
 import type { TransactionsService } from './tidemark/v1/transactions.ts'
+import type { WorkflowsService } from './tidemark/v1/workflows.ts'
 
 export const CLIENT_SERVICES = {
   Access: {
@@ -54,6 +56,11 @@ export const CLIENT_SERVICES = {
     calls: ['findCoordinators', 'heartbeat', 'commitOffsets', 'fetchOffsets', 'listGroups', 'describeGroups', 'resetOffsets', 'deleteGroups', 'deleteOffsets'],
     streams: [],
     load: async (): Promise<typeof GroupsService> => (await import('./tidemark/v1/groups.ts')).GroupsService,
+  },
+  JobOutput: {
+    calls: ['writeJobOutput', 'readJobOutput'],
+    streams: [],
+    load: async (): Promise<typeof JobOutputService> => (await import('./tidemark/v1/workflows.ts')).JobOutputService,
   },
   Jobs: {
     calls: ['describeJobs', 'cancelJob', 'retryJob', 'runJobNow', 'prepareJobs', 'reserveJobIds'],
@@ -114,5 +121,10 @@ export const CLIENT_SERVICES = {
     calls: ['initTransactions', 'heartbeatTransaction', 'endTransaction'],
     streams: [],
     load: async (): Promise<typeof TransactionsService> => (await import('./tidemark/v1/transactions.ts')).TransactionsService,
+  },
+  Workflows: {
+    calls: ['sendToRuns', 'describeRun', 'listRuns', 'describeWorkflows', 'readRuns', 'cancelRun', 'retryRun', 'leaseRuns', 'appendToRuns', 'startRecordRuns'],
+    streams: [],
+    load: async (): Promise<typeof WorkflowsService> => (await import('./tidemark/v1/workflows.ts')).WorkflowsService,
   },
 } as const

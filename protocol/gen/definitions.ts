@@ -10,6 +10,7 @@ import { DeadLettersService } from './tidemark/v1/dead_letters.ts'
 import { ExchangeNodesService } from './tidemark/v1/exchange_nodes.ts'
 import { GroupNodesService } from './tidemark/v1/group_nodes.ts'
 import { GroupsService } from './tidemark/v1/groups.ts'
+import { JobOutputService } from './tidemark/v1/workflows.ts'
 import { JobsService } from './tidemark/v1/jobs.ts'
 import { LogService } from './tidemark/v1/log.ts'
 import { MirrorNodesService } from './tidemark/v1/mirror_nodes.ts'
@@ -29,6 +30,8 @@ import { SchemasService } from './tidemark/v1/schemas.ts'
 import { TransactionAdminService } from './tidemark/v1/transaction_admin.ts'
 import { TransactionCoordinatorService } from './tidemark/v1/transaction_coordinator.ts'
 import { TransactionsService } from './tidemark/v1/transactions.ts'
+import { WorkflowCoordinatorService } from './tidemark/v1/workflow_coordinator.ts'
+import { WorkflowsService } from './tidemark/v1/workflows.ts'
 
 export const DEFINITIONS = {
   'Access/Authenticate': AccessService.authenticate,
@@ -103,6 +106,8 @@ export const DEFINITIONS = {
   'Groups/ResetOffsets': GroupsService.resetOffsets,
   'Groups/DeleteGroups': GroupsService.deleteGroups,
   'Groups/DeleteOffsets': GroupsService.deleteOffsets,
+  'JobOutput/WriteJobOutput': JobOutputService.writeJobOutput,
+  'JobOutput/ReadJobOutput': JobOutputService.readJobOutput,
   'Jobs/DescribeJobs': JobsService.describeJobs,
   'Jobs/CancelJob': JobsService.cancelJob,
   'Jobs/RetryJob': JobsService.retryJob,
@@ -205,4 +210,15 @@ export const DEFINITIONS = {
   'Transactions/InitTransactions': TransactionsService.initTransactions,
   'Transactions/HeartbeatTransaction': TransactionsService.heartbeatTransaction,
   'Transactions/EndTransaction': TransactionsService.endTransaction,
+  'WorkflowCoordinator/ReportChild': WorkflowCoordinatorService.reportChild,
+  'Workflows/SendToRuns': WorkflowsService.sendToRuns,
+  'Workflows/DescribeRun': WorkflowsService.describeRun,
+  'Workflows/ListRuns': WorkflowsService.listRuns,
+  'Workflows/DescribeWorkflows': WorkflowsService.describeWorkflows,
+  'Workflows/ReadRuns': WorkflowsService.readRuns,
+  'Workflows/CancelRun': WorkflowsService.cancelRun,
+  'Workflows/RetryRun': WorkflowsService.retryRun,
+  'Workflows/LeaseRuns': WorkflowsService.leaseRuns,
+  'Workflows/AppendToRuns': WorkflowsService.appendToRuns,
+  'Workflows/StartRecordRuns': WorkflowsService.startRecordRuns,
 } as const

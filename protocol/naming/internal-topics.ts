@@ -15,6 +15,12 @@ export const QUEUE_STATE_TOPIC = '__queue_state'
 /** Delayed records, which are written to their target topics when they are due. */
 export const SCHEDULED_TOPIC = '__scheduled'
 
+/** The journals and leases of workflow runs. */
+export const RUNS_TOPIC = '__runs'
+
+/** The output of jobs. It has its own topic, so that its volume does not delay the failover of runs. */
+export const JOB_OUTPUT_TOPIC = '__job_output'
+
 /** The state of transactional producers. */
 export const TRANSACTION_STATE_TOPIC = '__transaction_state'
 
@@ -39,6 +45,8 @@ export const INTERNAL_TOPICS: ReadonlyMap<string, Readonly<Record<string, string
   [SCHEMAS_TOPIC, STATE_CONFIG],
   // Must fit the largest record that any other topic accepts.
   [SCHEDULED_TOPIC, { ...STATE_CONFIG, 'max.message.bytes': '64MiB' }],
+  [RUNS_TOPIC, { ...STATE_CONFIG, 'max.message.bytes': '64MiB' }],
+  [JOB_OUTPUT_TOPIC, STATE_CONFIG],
   [AUDIT_TOPIC, { durability: 'fsync', 'retention.ms': '90d', 'retention.bytes': '1GiB', 'segment.bytes': '16MiB' }],
 ])
 

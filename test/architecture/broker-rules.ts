@@ -6,7 +6,8 @@ const FEATURE_TABLE = 'broker/monitoring/features.ts'
 const FEATURE_MONITORING = /^broker\/(?!transport\/|node\/).+\/monitoring\.ts$/
 
 /** The fields of `Broker` that hold the state of a feature. */
-const FEATURES = 'archive|backlogs|exchanges|groups|mirrors|queues|registry|routes|schedules|shares|transactions|webhooks'
+const FEATURES =
+  'archive|backlogs|exchanges|groups|mirrors|queues|registry|routes|schedules|shares|transactions|webhooks|workflows|jobOutput'
 
 /** The files that report on the node as a whole. */
 const NODE_MONITORING = /^broker\/monitoring\/(node-metrics|protocol-metrics|background-tasks|operations\/(metrics|(\w+-)?health))\.ts$/

@@ -21,7 +21,9 @@ import type { RestoreClusterRequest, RestoreClusterResponse } from '../../../pro
 import {
   AUDIT_TOPIC,
   isInternalTopic,
+  JOB_OUTPUT_TOPIC,
   QUEUE_STATE_TOPIC,
+  RUNS_TOPIC,
   SCHEDULED_TOPIC,
   SCHEMAS_TOPIC,
   TRANSACTION_STATE_TOPIC,
@@ -148,6 +150,7 @@ function* featuresOf({ access, featureLevel }: MetadataImage, topics: readonly {
   if (featureLevel >= levelOf('staged-delays') && topics.some(({ name }) => name === SCHEDULED_TOPIC)) yield 'staged-delays'
   // The same level has the priorities and the holds of keys.
   if (featureLevel >= levelOf('custom-ids') && topics.some(({ name }) => name === QUEUE_STATE_TOPIC)) yield 'custom-ids'
+  if (topics.some(({ name }) => name === RUNS_TOPIC || name === JOB_OUTPUT_TOPIC)) yield 'journals'
 }
 
 async function selectSource(

@@ -2,6 +2,7 @@
 import type { MetadataImage, TopicMetadata } from '../../../controller/metadata/image.ts'
 import { dependentsOf } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { workflowOfTopic } from '../../../protocol/workflows/runs.ts'
 import type { DeleteTopicRequest, DeleteTopicResponse } from '../messages.ts'
 import type { Access } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -9,11 +10,13 @@ import { deadLetterTargets, hasDeadLetters } from '../../retention/holders.ts'
 import { countDelayedRecords, type DelayedAdminDeps } from '../../schedules/operations/delayed-admin.ts'
 import { listSchedules, type ScheduleOperationDeps } from '../../schedules/operations/schedules.ts'
 import { type DeletionDeps, deleteTopics } from '../../topics/operations/topics.ts'
-import { confirmedVersion, counted, type Effect, previewOf, undetermined } from '../preview.ts'
+import { describeWorkflows } from '../../workflows/operations/read-runs.ts'
+import type { WorkflowDeps } from '../../workflows/operations/workflow-call.ts'
+import { confirmedVersion, counted, type Effect, previewOf, sum, undetermined } from '../preview.ts'
 import { currentTopic } from '../previewed-topic.ts'
 import { countBelow, positionsOf, type ReadersDeps, readersOf } from '../readers.ts'
 
-export type DeleteTopicDeps = DeletionDeps & DelayedAdminDeps & ReadersDeps & ScheduleOperationDeps
+export type DeleteTopicDeps = DeletionDeps & DelayedAdminDeps & ReadersDeps & ScheduleOperationDeps & WorkflowDeps
 
 export async function deleteTopic(
   context: RequestContext,
@@ -39,16 +42,18 @@ async function effectsOf(context: RequestContext, broker: DeleteTopicDeps, topic
     return [undetermined('the records and dependents', 'you may not describe the topic')]
   const orGap = (subject: string, lookup: Promise<Effect[]>): Promise<Effect[]> =>
     lookup.catch((error: unknown) => [undetermined(subject, TidemarkError.from(error).code)])
-  const [positions, { readers, gaps }, delayed, schedules] = await Promise.all([
+  const [positions, { readers, gaps }, delayed, schedules, runs] = await Promise.all([
     positionsOf(broker, topic, { kind: 'latest' }),
     readersOf(context, broker, topic),
     orGap('the delayed records', delayedOf(context, broker, topic.name)),
     orGap('the schedules', schedulesOf(context, broker, topic.name)),
+    orGap('the runs', runsOf(context, broker, topic.name)),
   ])
   const records = countBelow(positions, undefined)
   return [
     { text: `Deletes ${counted(records, 'record')} in ${partitions}. Without an archive, this cannot be undone.`, loss: 'topic' },
     ...gaps,
+    ...runs,
     ...delayed,
     ...metadataEffects(context.access, broker.view.image, topic),
     ...schedules,
@@ -63,6 +68,15 @@ async function effectsOf(context: RequestContext, broker: DeleteTopicDeps, topic
 async function delayedOf(context: RequestContext, broker: DeleteTopicDeps, topic: string): Promise<Effect[]> {
   const { waiting = 0, due = 0 } = (await countDelayedRecords(context, broker, { topic })).topics[0] ?? {}
   return waiting + due === 0 ? [] : [{ text: `${counted(waiting + due, 'delayed record')} will not be delivered.`, loss: 'delayed' }]
+}
+
+async function runsOf(context: RequestContext, broker: DeleteTopicDeps, topic: string): Promise<Effect[]> {
+  const workflow = workflowOfTopic(topic)
+  if (workflow === undefined) return []
+  const { runs = {}, unresolved = 0 } = (await describeWorkflows(context, broker, { workflow })).workflows[0] ?? {}
+  const unfinished = sum([runs['waiting'] ?? 0, runs['running'] ?? 0, runs['suspended'] ?? 0, unresolved])
+  const text = `Deletes ${counted(sum(Object.values(runs)), 'run')} of the workflow ${workflow}, of which ${unfinished} can still continue. Nothing is undone.`
+  return [{ text, loss: unfinished > 0 ? 'unfinished runs' : 'topic' }]
 }
 
 async function schedulesOf(context: RequestContext, broker: DeleteTopicDeps, topic: string): Promise<Effect[]> {

@@ -253,8 +253,9 @@ function matcher<Value>(values: readonly Value[]): (value: Value) => boolean {
   return (value) => accepted.size === 0 || accepted.has(value)
 }
 
-function participantBytes({ group, topic, partitions, delayedBatches }: ParticipantSet): number {
-  return Math.max(1, partitions.length + delayedBatches.length) * (ROW_BYTES + topic.length + Buffer.byteLength(group))
+function participantBytes({ group, topic, partitions, delayedBatches, runs }: ParticipantSet): number {
+  const rows = Math.max(1, partitions.length + delayedBatches.length + runs.length)
+  return rows * (ROW_BYTES + topic.length + Buffer.byteLength(group)) + Buffer.byteLength(runs.join(''))
 }
 
 function notFound({ transactionalId, producerId }: AbortRequest): TidemarkError {

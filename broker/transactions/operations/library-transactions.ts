@@ -82,6 +82,7 @@ export async function endTransaction(
       const participants = checked.filter((one): one is Participant => !TidemarkError.is(one))
       // A client can list a batch that it has never staged, and the outcome is then the first record in the new format.
       if (participants.some(({ kind }) => kind === 'delayed')) await enableFeature(broker, 'staged-delays', caller.signal)
+      if (participants.some(({ kind }) => kind === 'run')) await enableFeature(broker, 'journals', caller.signal)
       const refusal = checked.find(TidemarkError.is)
       return transactions.coordinator.endLibrary(caller.access.principal, { ...request, participants, refusal })
     },

@@ -9,7 +9,7 @@ import type { Access } from '../../access/access.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { internalTopicError } from '../../records/operations/produce.ts'
-import type { Participant } from '../participants.ts'
+import { groupOf, type Participant } from '../participants.ts'
 
 type Deps = Pick<PartitionServices, 'catchUp' | 'view'>
 
@@ -36,8 +36,9 @@ export function missingPermission(access: Access, participants: Iterable<Partici
 }
 
 function authorizeParticipant(access: Access, participant: Participant): void {
-  if ('group' in participant) access.check('read', 'group', participant.group)
-  if (participant.kind !== 'group') access.check(participant.kind === 'queue' ? 'read' : 'write', 'topic', participant.topic)
+  const group = groupOf(participant)
+  if (group !== undefined) access.check('read', 'group', group)
+  if (participant.kind !== 'group') access.check(group === undefined ? 'write' : 'read', 'topic', participant.topic)
 }
 
 function checkParticipant(access: Access, { view }: Deps, participant: Participant): Participant | TidemarkError {
@@ -51,7 +52,7 @@ function checkParticipant(access: Access, { view }: Deps, participant: Participa
     if (metadata === undefined) throw invalidRequest(`no topic named ${JSON.stringify(topic.slice(0, 300))}`, 'UNKNOWN_TOPIC')
     if (topicId !== '' && topicId !== metadata.topicId)
       throw invalidRequest(`topic ${topic} was deleted and created again`, 'UNKNOWN_TOPIC_ID')
-    if (participant.kind !== 'delayed' && metadata.partitions[participant.partition] === undefined)
+    if ('partition' in participant && metadata.partitions[participant.partition] === undefined)
       throw invalidRequest(`topic ${topic} has no partition ${participant.partition}`, 'UNKNOWN_PARTITION')
     return { ...participant, topicId: metadata.topicId }
   } catch (error) {

@@ -18,7 +18,17 @@ import { handleWork } from '../grpc/services/work-calls.ts'
 import type { StreamCall } from '../stream-call.ts'
 
 /** The methods that the stream of a client can carry. */
-const CLIENT_METHODS: readonly MethodName[] = ['Transactions/EndTransaction', 'Jobs/DescribeJobs']
+const CLIENT_METHODS: readonly MethodName[] = [
+  'Transactions/EndTransaction',
+  'Jobs/DescribeJobs',
+  'Workflows/SendToRuns',
+  'Workflows/StartRecordRuns',
+  'Workflows/LeaseRuns',
+  'Workflows/AppendToRuns',
+  'Workflows/ReadRuns',
+  'JobOutput/WriteJobOutput',
+  'JobOutput/ReadJobOutput',
+]
 
 const EMPTY = Buffer.alloc(0)
 

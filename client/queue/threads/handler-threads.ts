@@ -122,7 +122,7 @@ export class HandlerThreads {
     events.on('message', (event: ThreadEvent) => {
       try {
         if (event.kind === 'started') onStart?.()
-        else if (event.kind === 'progress') job.progress(valueOf(event.copy, JsonNumber.prototype))
+        else if (event.kind === 'progress' || event.kind === 'write') job[event.kind](valueOf(event.copy, JsonNumber.prototype))
         else if (event.kind === 'unloadable') stop(errorOf(event.error))
         else outcome ??= 'copy' in event ? { result: valueOf(event.copy, JsonNumber.prototype) } : { error: errorOf(event.error) }
       } catch (error) {

@@ -16,7 +16,7 @@ export interface ThreadTask {
 
 export type ThreadEvent =
   | { readonly kind: 'started' }
-  | { readonly kind: 'progress' | 'returned'; readonly copy: Uint8Array }
+  | { readonly kind: 'progress' | 'write' | 'returned'; readonly copy: Uint8Array }
   | { readonly kind: 'threw' | 'unloadable'; readonly error: ErrorCopy }
 
 type Handler = (job: unknown, context: object) => unknown
@@ -39,12 +39,15 @@ async function run(url: string, { job, results, port, claim }: ThreadTask): Prom
   port.addEventListener('message', (event) =>
     controller.abort(Object.assign(new Error(), Reflect.get(event, 'data'), { [Symbol.for('tidemark.TidemarkError')]: true })),
   )
-  const report = (progress: unknown): void => post({ kind: 'progress', copy: copyAsJson(progress) })
+  const method = (kind: 'progress' | 'write') => ({ value: (value: unknown): void => post({ kind, copy: copyAsJson(value) }) })
   post({ kind: 'started' })
   try {
-    const result = await (handler as Handler)(Object.defineProperty(valueOf(job, NUMBER_PROTOTYPE), 'progress', { value: report }), {
-      signal: controller.signal,
-    })
+    const result = await (handler as Handler)(
+      Object.defineProperties(valueOf(job, NUMBER_PROTOTYPE), { progress: method('progress'), write: method('write') }),
+      {
+        signal: controller.signal,
+      },
+    )
     post(resultEvent(results === undefined ? undefined : result, results === 'json'))
   } catch (error) {
     post({ kind: 'threw', error: copyError(error) })

@@ -40,12 +40,12 @@ it('keeps a recent outcome although a wrong clock has dated another id in the fu
 })
 
 it('packs the participants of a completed transaction without changing them', () => {
-  const partitions = { group: '', topic: 'orders', topicId: 'id', partitions: [0, 7], delayedBatches: [] }
+  const partitions = { group: '', topic: 'orders', topicId: 'id', partitions: [0, 7], delayedBatches: [], runs: [] }
   const all = fromParticipantSets([
     partitions,
-    { ...partitions, partitions: [], delayedBatches: [0, 2 ** 40] },
+    { ...partitions, partitions: [], delayedBatches: [0, 2 ** 40], runs: [] },
     { ...partitions, group: 'workers' },
-    { group: 'readers', topic: '', topicId: '', partitions: [], delayedBatches: [] },
+    { group: 'readers', topic: '', topicId: '', partitions: [], delayedBatches: [], runs: [] },
   ])
   const packed = producer('app', 0, { participants: participantsOf(all.slice(1)) }).current?.participants
   expect(packed).toBeInstanceOf(PackedParticipants)

@@ -125,6 +125,7 @@ const METHODS: Table<Admin> = {
     },
   },
   previews: { deleteTopic: 'reads', alterConfigs: 'reads', purgeQueue: 'reads', deleteUser: 'reads', deleteAmqp: 'reads' },
+  workflows: { list: 'reads' },
   quotas: {
     list: 'reads',
     set: { rpc: 'alterQuotas', run: (admin, user) => admin.quotas.set({ user }, { produce: '1MB' }) },

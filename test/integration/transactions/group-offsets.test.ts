@@ -72,7 +72,7 @@ class RawGroup {
     const partitions = offsets.map((offset, partition) => ({ topic: group, partition, offset, assignedEpoch }))
     const transaction = { producerId: tx.producerId, epoch, requireStable }
     const request = fromPartial(CommitOffsetsRequest, { group, memberId, partitions, rewind, transaction })
-    if (isListed) tx.participants = [{ group, topic: '', topicId: '', partitions: [], delayedBatches: [] }]
+    if (isListed) tx.participants = [{ group, topic: '', topicId: '', partitions: [], delayedBatches: [], runs: [] }]
     return (await this.#call(GroupsService.commitOffsets, request, user)).partitions.map(({ error, offset }) => error?.code ?? offset)
   }
 

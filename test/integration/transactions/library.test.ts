@@ -382,7 +382,7 @@ describe('coordinator faults', () => {
 describe('enlistments', () => {
   useDeployment(OPEN_NODE)
 
-  const participant = { group: 'group', topic: '', topicId: '', partitions: [], delayedBatches: [] }
+  const participant = { group: 'group', topic: '', topicId: '', partitions: [], delayedBatches: [], runs: [] }
 
   it('commits several buffers in order, merges their acknowledgements, and aborts if staging fails', async () => {
     const name = await newTopic(1)

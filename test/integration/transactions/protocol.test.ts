@@ -68,7 +68,14 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   it('refuses too many participants, a timeout above the maximum, and an unknown producer', async () => {
     const tx = await RawTransaction.begin(cluster)
     tx.participants = [
-      { group: '', topic: 'any', topicId: '', partitions: Array.from({ length: PARTICIPANTS_MAX + 1 }, (_, at) => at), delayedBatches: [] },
+      {
+        group: '',
+        topic: 'any',
+        topicId: '',
+        partitions: Array.from({ length: PARTICIPANTS_MAX + 1 }, (_, at) => at),
+        delayedBatches: [],
+        runs: [],
+      },
     ]
     await expect(tx.commit()).rejects.toThrow('would include 10001 partitions and groups, at most 10000')
     await expect(RawTransaction.begin(cluster, { timeoutMs: 900_001 })).rejects.toThrow('transactions.timeout_max')

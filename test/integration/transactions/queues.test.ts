@@ -34,7 +34,7 @@ async function rawWorker(cluster: Deployment, topic: string, name: string) {
 /** The settlements that acknowledge the jobs in the open transaction, to which this adds the queue. */
 function acksIn(tx: RawTransaction, topic: string, leased: WorkResponse): PartialWorkRequest {
   const transaction = { producerId: tx.producerId, epoch: tx.epoch }
-  tx.participants.push({ group, topic, topicId: '', partitions: [0], delayedBatches: [] })
+  tx.participants.push({ group, topic, topicId: '', partitions: [0], delayedBatches: [], runs: [] })
   return { settlements: done(leased).map((one) => ({ ...one, outcome: JobOutcome.DONE_IN_TRANSACTION, transaction })) }
 }
 

@@ -83,7 +83,7 @@ export class RawTransaction {
   async send(topic: string, records: readonly RawRecord[], partition = 0): Promise<number> {
     const key = `${topic}-${partition}`
     const baseSequence = this.#sequences.get(key) ?? 0
-    if (baseSequence === 0) this.participants.push({ group: '', topic, topicId: '', partitions: [partition], delayedBatches: [] })
+    if (baseSequence === 0) this.participants.push({ group: '', topic, topicId: '', partitions: [partition], delayedBatches: [], runs: [] })
     this.#heartbeats ??= setInterval(() => void this.heartbeat().catch(() => this.#stopIfClosed()), TRANSACTION_HEARTBEAT_MS).unref()
     const offset = await this.write(topic, records, { partition, epoch: this.epoch, baseSequence })
     this.#sequences.set(key, baseSequence + records.length)

@@ -39,7 +39,7 @@ class Timers {
     const records = [{ record: { value: Buffer.from(value) }, due: { $case: 'delayMs', value: delayMs } as const }]
     const request = fromPartial(StageDelayedRecordsRequest, { ...producer, topic: PARTS, records })
     const { topicId, batches } = await this.#s.cluster.run(this.#jobs.app.client.call('stageDelayedRecords', request))
-    return { group: '', topic: PARTS, topicId, partitions: [], delayedBatches: [...batches] }
+    return { group: '', topic: PARTS, topicId, partitions: [], delayedBatches: [...batches], runs: [] }
   }
 
   end(producer: ProducerEpoch, commit: boolean, participants: ParticipantSet[]) {

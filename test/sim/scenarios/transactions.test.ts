@@ -21,8 +21,8 @@ const COORDINATOR = 1
 const LEADER = 2
 const TOPIC = 'accounts'
 
-const PARTITION: ParticipantSet = { group: '', topic: TOPIC, topicId: '', partitions: [0], delayedBatches: [] }
-const GROUP: ParticipantSet = { group: 'readers', topic: '', topicId: '', partitions: [], delayedBatches: [] }
+const PARTITION: ParticipantSet = { group: '', topic: TOPIC, topicId: '', partitions: [0], delayedBatches: [], runs: [] }
+const GROUP: ParticipantSet = { group: 'readers', topic: '', topicId: '', partitions: [], delayedBatches: [], runs: [] }
 const QUEUE: ParticipantSet = { ...PARTITION, group: 'workers' }
 
 const CONFIG = {

@@ -40,8 +40,8 @@ export interface HeartbeatTransactionResponse {
 }
 
 /**
- * Participants of a transaction: partitions or delayed records (`topic` only), a consumer group (`group` only), or partitions of a queue
- * (both).
+ * Participants of a transaction: partitions, delayed records or runs (`topic` only), a consumer group (`group` only), or partitions of a
+ * queue (both).
  */
 export interface ParticipantSet {
   /** The consumer group or the queue's group. Empty for partitions that received records. */
@@ -54,6 +54,8 @@ export interface ParticipantSet {
   partitions: number[];
   /** Batches of delayed records for `topic`, from StageDelayedRecords. Each counts as a participant. */
   delayedBatches: number[];
+  /** The ids of runs of the workflow whose topic is `topic`. The worker of those runs also sets `group`. */
+  runs: string[];
 }
 
 /** The outcome that the client wants. */
@@ -301,7 +303,7 @@ export const HeartbeatTransactionResponse: MessageFns<HeartbeatTransactionRespon
 };
 
 function createBaseParticipantSet(): ParticipantSet {
-  return { group: "", topic: "", topicId: "", partitions: [], delayedBatches: [] };
+  return { group: "", topic: "", topicId: "", partitions: [], delayedBatches: [], runs: [] };
 }
 
 export const ParticipantSet: MessageFns<ParticipantSet> = {
@@ -328,6 +330,9 @@ export const ParticipantSet: MessageFns<ParticipantSet> = {
         writer.uint64(v);
       }
       writer.join();
+    }
+    for (const v of message.runs) {
+      writer.uint32(50).string(v!);
     }
     return writer;
   },
@@ -404,6 +409,14 @@ export const ParticipantSet: MessageFns<ParticipantSet> = {
             }
 
             break;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.runs.push(reader.string());
+            continue;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {
