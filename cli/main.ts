@@ -21,6 +21,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<RegisterCommand>>> = {
   group: async () => (await import('./groups/group.ts')).addGroup,
   quota: async () => (await import('./security/quota.ts')).addQuota,
   queue: async () => (await import('./queues/queue.ts')).addQueue,
+  workflow: async () => (await import('./workflows/workflow.ts')).addWorkflow,
   webhook: async () => (await import('./webhooks/webhook.ts')).addWebhook,
   route: async () => (await import('./routes/route.ts')).addRoute,
   amqp: async () => (await import('./amqp/amqp.ts')).addAmqp,

@@ -17,6 +17,7 @@ import { QueuePage } from './pages/queue.tsx'
 import { QueuesPage } from './pages/queues.tsx'
 import { RoutePage } from './pages/route.tsx'
 import { RoutesPage } from './pages/routes.tsx'
+import { RunPage } from './pages/run.tsx'
 import { SchemasPage } from './pages/schemas.tsx'
 import { SubjectPage } from './pages/subject.tsx'
 import { TopicPage } from './pages/topic.tsx'
@@ -24,6 +25,7 @@ import { TopicsPage } from './pages/topics.tsx'
 import { UserPage } from './pages/user.tsx'
 import { WebhookPage } from './pages/webhook.tsx'
 import { WebhooksPage } from './pages/webhooks.tsx'
+import { WorkflowPage, WorkflowsPage } from './pages/workflows.tsx'
 import { Gaps, Problem, Staleness } from './parts/notices.tsx'
 import { hrefOf, type Route, useRoute } from './parts/route.ts'
 import { Shortcuts, useShortcuts } from './parts/shortcuts.tsx'
@@ -35,6 +37,7 @@ export const PAGES = [
   { name: 'topics', title: 'Topics', key: 't' },
   { name: 'groups', title: 'Groups', key: 'g' },
   { name: 'queues', title: 'Queues', key: 'q' },
+  { name: 'workflows', title: 'Workflows', key: 'f' },
   { name: 'exchanges', title: 'Exchanges', key: 'e' },
   { name: 'routes', title: 'Routes', key: 'r' },
   { name: 'webhooks', title: 'Webhooks', key: 'w' },
@@ -134,6 +137,13 @@ function Page({ route }: { readonly route: Route }) {
         <QueuesPage route={route} />
       ) : (
         <QueuePage topic={name} group={second} route={route} />
+      )
+    case 'workflows':
+      if (name === undefined) return <WorkflowsPage route={route} />
+      return second === undefined ? (
+        <WorkflowPage workflow={name} route={route} />
+      ) : (
+        <RunPage name={{ workflow: name, id: second }} route={route} />
       )
     case 'exchanges':
       return <ExchangesPage route={route} />

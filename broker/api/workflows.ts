@@ -1,12 +1,10 @@
 /** Workflows, and the output of jobs. */
-import type { ChangeRunRequest, ChangeRunResponse } from '../../protocol/gen/tidemark/v1/workflows.ts'
-import type { ChangeDescriber } from '../access/audit/audited.ts'
 import { group, topic } from '../access/required-permissions.ts'
 import type { Broker } from '../broker.ts'
 import { readJobOutput, writeJobOutput } from '../journals/operations/job-output.ts'
 import type { MethodTable } from '../records/method.ts'
 import { describeRun, describeWorkflows, listRuns, readRuns } from '../workflows/operations/read-runs.ts'
-import { cancelRun, retryRun, sendToRuns, startRecordRuns } from '../workflows/operations/send-to-runs.ts'
+import { cancelRun, RUN_CANCELLATION, RUN_RETRY, retryRun, sendToRuns, startRecordRuns } from '../workflows/operations/send-to-runs.ts'
 import { appendToRuns, leaseRuns } from '../workflows/operations/work.ts'
 
 const READ = { permissions: [group('describe'), topic('read')], kind: 'read' } as const
@@ -18,19 +16,12 @@ export const WORKFLOW_METHODS: MethodTable<Broker, 'Workflows' | 'JobOutput' | '
   'Workflows/ListRuns': { ...READ, run: listRuns },
   'Workflows/DescribeWorkflows': { permissions: [group('describe'), topic('describe')], kind: 'read', run: describeWorkflows },
   'Workflows/ReadRuns': { ...READ, run: readRuns },
-  'Workflows/CancelRun': { ...WORK, audit: runChange('cancel-run'), run: cancelRun },
-  'Workflows/RetryRun': { ...WORK, audit: runChange('retry-run'), run: retryRun },
+  'Workflows/CancelRun': { ...WORK, audit: RUN_CANCELLATION, run: cancelRun },
+  'Workflows/RetryRun': { ...WORK, audit: RUN_RETRY, run: retryRun },
   'Workflows/LeaseRuns': { ...WORK, kind: 'read', run: leaseRuns },
   'Workflows/AppendToRuns': { ...WORK, run: appendToRuns },
   'Workflows/StartRecordRuns': { ...WORK, run: startRecordRuns },
   'JobOutput/WriteJobOutput': { ...WORK, run: writeJobOutput },
   'JobOutput/ReadJobOutput': { ...READ, run: readJobOutput },
   'WorkflowCoordinator/ReportChild': { kind: 'idempotent', run: (_context, broker, request) => broker.workflows.calls.receive(request) },
-}
-
-function runChange(action: string): ChangeDescriber<ChangeRunRequest, ChangeRunResponse> {
-  return {
-    requested: ({ workflow, id }) => ({ action, type: 'workflow', name: workflow, details: `run ${id.slice(0, 300)}` }),
-    applied: (requested, { applied }) => (applied ? requested : undefined),
-  }
 }

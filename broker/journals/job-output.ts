@@ -6,7 +6,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { JournalChange, JournalRecord } from '../../protocol/gen/tidemark/v1/journals.ts'
 import type { JobOutputWrite } from '../../protocol/gen/tidemark/v1/workflows.ts'
 import { DESCRIBED_JOBS_MAX } from '../../protocol/jobs/job-results.ts'
-import { checkChunk, chunkEntry, outputIdOf, retryMarker } from '../../protocol/journals/entries.ts'
+import { checkChunk, checkChunkText, chunkEntry, outputIdOf, retryMarker } from '../../protocol/journals/entries.ts'
 import { JOB_OUTPUT_TOPIC } from '../../protocol/naming/internal-topics.ts'
 import { invalidRequest } from '../limits/request-checks.ts'
 import type { Queues } from '../queues/queues.ts'
@@ -78,6 +78,7 @@ export class JobOutput {
     if (lease === 0 || sequence === 0) throw invalidRequest('lease and sequence must be above 0')
     const { shard, key } = this.journals.locate(owner, outputIdOf(id, group))
     const name = `the job ${owner.name}-${partition} at offset ${offset}`
+    for (const json of chunks) checkChunkText(json, name)
     const lost = (): TidemarkError => invalidRequest(`${name} is no longer leased to this worker`, 'INVALID_RECORD_STATE')
     const before = shard.entities.get(key)
     const [length, isNew] = [before?.length ?? 0, before?.exists !== true || before.lease !== lease]

@@ -1,7 +1,7 @@
 /** Decides about the appends of a run's worker. The lease is in the same state as the journal, so one decision covers both. Pure. */
 import type { JournalEntry, RunEnded, RunEvent, RunStarted } from '../../protocol/gen/tidemark/v1/journals.ts'
 import type { RunAppend } from '../../protocol/gen/tidemark/v1/workflows.ts'
-import { checkChunk, entryOf, sizeOfEntry } from '../../protocol/journals/entries.ts'
+import { checkChunk, checkChunkText, entryOf, sizeOfEntry } from '../../protocol/journals/entries.ts'
 import { DELAY_MAX_MS } from '../../protocol/records/delays.ts'
 import { checkValueSize, NAME_BYTES_MAX, RUN_BYTES_MAX, STEPS_MAX } from '../../protocol/workflows/runs.ts'
 import type { JournalDraft } from '../journals/journal-draft.ts'
@@ -27,8 +27,10 @@ export function leaseOf(run: Run, { lease, sequence }: Pick<RunAppend, 'lease' |
 /** Checks what does not depend on the run. */
 export function checkAppend({ entries, action }: RunAppend, name: string): void {
   for (const { entry } of entries) {
-    if (entry?.$case === 'chunk') checkChunk(entry.value.json, 0, name)
-    else if (entry?.$case === 'step') checkValueSize(entry.value.value, `the result of step ${entry.value.name} of ${name}`)
+    if (entry?.$case === 'chunk') {
+      checkChunk(entry.value.json, 0, name)
+      if (!entry.value.isRetry) checkChunkText(entry.value.json, name)
+    } else if (entry?.$case === 'step') checkValueSize(entry.value.value, `the result of step ${entry.value.name} of ${name}`)
     else if (entry?.$case === 'wait') {
       const { name: step, kind, event = '', child } = entry.value
       for (const text of [step, kind, event, child?.workflow ?? '', child?.id ?? '']) checkLength('a name', text, 2 * NAME_BYTES_MAX)

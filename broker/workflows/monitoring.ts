@@ -1,11 +1,12 @@
 /** The metrics and health warnings of the workflow runs that this node coordinates. */
 import type { WorkflowSummary } from '../../protocol/gen/tidemark/v1/workflows.ts'
 import { RUN_STATES } from '../../protocol/workflows/runs.ts'
+import { unservedText } from '../../protocol/workflows/views.ts'
 import type { Access } from '../access/access.ts'
 import type { NodeServices } from '../membership/services.ts'
 import { collected, labelled, type Metrics, type Scrape, unlessEmpty, worstRows } from '../telemetry/metrics.ts'
 import { type HealthReason, type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
-import { summaryOf, unservedText } from './summaries.ts'
+import { summaryOf } from './summaries.ts'
 import type { Workflows } from './workflows.ts'
 
 export type WorkflowMonitoringDeps = Pick<NodeServices, 'view'> & { readonly workflows: Workflows }

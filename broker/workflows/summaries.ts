@@ -1,6 +1,7 @@
 /** Describes runs and workflows from a coordinator's memory. */
 import type { RunStatus, WorkflowSummary } from '../../protocol/gen/tidemark/v1/workflows.ts'
 import { RUN_STATES, workflowOfTopic } from '../../protocol/workflows/runs.ts'
+import { unservedText } from '../../protocol/workflows/views.ts'
 import type { Owner } from '../journals/journal-store.ts'
 import type { Run } from './run.ts'
 import type { Workflows } from './workflows.ts'
@@ -27,10 +28,6 @@ export function statusOf(workflows: Workflows, run: Run, waitsMax: number): RunS
 
 function isUnserved({ runs, workers }: Workflows, run: Run): boolean {
   return run.state === 'waiting' && runs.nowMs() - run.changedMs >= UNSERVED_AFTER_MS && !workers.serves(run.topicId, run.version)
-}
-
-export function unservedText(versions: readonly number[]): string {
-  return versions.includes(0) ? 'no worker is running' : `no worker has version ${versions.join(' or ')}`
 }
 
 /** The part of a workflow that this node coordinates. */

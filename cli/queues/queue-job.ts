@@ -1,4 +1,4 @@
-/** `tidemark queue status`, `result`, `cancel`, `retry` and `run-now`: commands for one job. */
+/** `tidemark queue status`, `result`, `output`, `cancel`, `retry` and `run-now`: commands for one job. */
 import { isUtf8 } from 'node:buffer'
 import type { Command } from 'commander'
 import type { JobId, Queue, QueueName } from '../../client/index.ts'
@@ -9,7 +9,8 @@ import { printable } from '../../protocol/text/printable.ts'
 import { isoOf } from '../../protocol/text/times.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { asUsage, durationOf, wholeNumber } from '../terminal/arguments.ts'
-import { EXIT } from '../terminal/exit-codes.ts'
+import { refuse } from '../terminal/exit-codes.ts'
+import { FROM_OPTION, printOutput } from '../terminal/job-output.ts'
 import { jsonText, note, printOne, write } from '../terminal/output.ts'
 
 interface JobFlags {
@@ -18,6 +19,7 @@ interface JobFlags {
   readonly partition?: string
   readonly offset?: string
   readonly wait?: string
+  readonly from?: string
   readonly freeDedupe?: boolean
 }
 
@@ -35,6 +37,9 @@ export function addQueueJob(queue: Command): void {
       .action((idOrTopic: string, _flags: JobFlags, command: Command) => runFor(idOrTopic, command.optsWithGlobals(), action))
   add('status', 'show the state, progress, recent errors and result of a job', status)
   add('result', 'wait for a job to finish, and print its result', result).option('--wait <duration>', 'how long to wait; default: no limit')
+  add('output', 'print what a job writes, until it has finished', (own, job, { from, output }) =>
+    printOutput(own.output(job, { from }), output),
+  ).option(...FROM_OPTION)
   add('cancel', 'cancel a job, and stop its worker if it is running; exits with status 4 if it has finished', cancel).option(
     '--free-dedupe',
     'let another job use its --id or its --dedupe value',
@@ -142,9 +147,4 @@ const retry: JobAction = async (queue, job) => {
 const runNow: JobAction = async (queue, job) => {
   if (await queue.runNow(job)) return note('the job is no longer delayed')
   refuse(`the job is not delayed (state: ${(await queue.status(job)).state})`)
-}
-
-function refuse(problem: string): void {
-  note(`error: ${problem}`)
-  process.exitCode = EXIT.refused
 }

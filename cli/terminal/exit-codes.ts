@@ -1,5 +1,6 @@
 /** Maps error codes to the exit status of the CLI. */
 import { ERRORS, type ErrorCode } from '../../protocol/errors.ts'
+import { note } from './output.ts'
 
 export const EXIT = { ok: 0, failed: 1, usage: 2, notFound: 3, refused: 4, unhealthy: 10, differences: 11, interrupted: 130 } as const
 
@@ -37,4 +38,10 @@ export function exitCodeOf(code: ErrorCode): number {
   if (REFUSED_CODES.has(code)) return EXIT.refused
   if (USAGE_CODES.has(code)) return EXIT.usage
   return ERRORS[code].grpc === 5 ? EXIT.notFound : EXIT.failed
+}
+
+/** Reports that the state of a job or run does not allow what was requested. */
+export function refuse(problem: string): void {
+  note(`error: ${problem}`)
+  process.exitCode = EXIT.refused
 }

@@ -32,6 +32,8 @@ export class Attempt implements StepContext {
   readonly owner: Attempts
   /** The function has returned or timed out, so its output no longer counts. */
   isOver = false
+  /** The function has made a mistake that stops the run, so its end is not recorded. */
+  isVoid = false
   #controller: AbortController | undefined
 
   constructor(owner: Attempts, operation: Operation, attempt: number) {
@@ -93,7 +95,7 @@ export class Attempts {
     this.running.add(attempt)
     void this.#run(attempt).then((end) => {
       this.running.delete(attempt)
-      if (end !== undefined) this.#ended.push(end)
+      if (end !== undefined && !attempt.isVoid) this.#ended.push(end)
       steps.notify()
     })
   }

@@ -36,6 +36,8 @@ export interface WorkerParts {
   readonly leaseMs: number
   /** True once the worker starts no more steps. */
   readonly isStopping: () => boolean
+  /** Gives up a lease that may have expired, as while the process was frozen. */
+  readonly checkLease: (held: HeldRun) => void
   readonly report: (error: unknown, id: string, step?: string) => void
 }
 
@@ -335,6 +337,7 @@ export class Execution {
     // The run may have been cancelled.
     if (this.replay.position < held.length)
       for await (const record of held.records(this.replay.position)) this.replay.read(record, held.token)
+    this.#worker.checkLease(held)
     held.signal.throwIfAborted()
     const allowed = operations.filter((operation) => operation.state === 'idle' && this.#mayStart(operation))
     for (const operation of allowed) if (operation.plan.work !== undefined) this.#attempts.start(operation)

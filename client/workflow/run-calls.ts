@@ -64,10 +64,14 @@ export class RunCalls {
     return this.#appends.call(append.id, append, bytes, limits)
   }
 
+  page(id: string, from: number, limits: CallLimits): Promise<JournalPage> {
+    return this.#reads.read(id, { id, from, selection: JournalSelection.UNSPECIFIED }, limits)
+  }
+
   /** Yields the records from a position up to the end that the journal has at the first read. */
   async *records(id: string, from: number, limits: CallLimits): AsyncGenerator<JournalRecord, void, undefined> {
     for (let next = from, length = Number.POSITIVE_INFINITY; next < length;) {
-      const page = await this.#reads.read(id, { id, from: next, selection: JournalSelection.UNSPECIFIED }, limits)
+      const page = await this.page(id, next, limits)
       yield* page.records
       next = page.next
       length = Math.min(length, page.length)

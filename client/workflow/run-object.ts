@@ -212,12 +212,18 @@ class RunMethods {
   }
 
   #stop(caught: unknown, step: string): Promise<never> {
-    const { steps } = this.#parts
+    const { steps, attempts } = this.#parts
     const message = thrownMessage(caught)
     const named = message.includes(steps.runName) ? message : `${step === '' ? '' : `step ${step} of `}${steps.runName}: ${message}`
     const error = new TidemarkError(TidemarkError.is(caught) ? caught.code : 'USAGE', named)
+    const outer = attempts.current
     steps.stop({ error, step })
-    return never()
+    if (outer?.isOver !== false) return never()
+    // The run cannot stop until the outer step has returned.
+    const refusal = Promise.reject(error)
+    refusal.catch(() => {})
+    outer.isVoid = true
+    return refusal
   }
 }
 

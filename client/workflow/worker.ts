@@ -106,6 +106,7 @@ class WorkflowWorker implements QueueSession {
     this.#parts = {
       ...{ messages, run, leaseMs, policy: settings, options: { ...(retry && { retry }), ...(timeout !== undefined && { timeout }) } },
       isStopping: () => this.#stopped.signal.aborted,
+      checkLease: (held) => this.#checkLease(held),
       report: (error, id, step) => this.#report(error, id, step),
     }
     this.#polls = new LeasePolls(messages.calls, messages.definition as Workflow, leaseMs, {
@@ -261,14 +262,17 @@ class WorkflowWorker implements QueueSession {
     const nowMs = this.#runtime.clock.monotonic()
     this.#blocks.tick(leaseMs)
     for (const held of [...this.#active.keys(), ...this.#suspects]) {
-      const ageMs = nowMs - held.extendedMs
-      if (held.signal.aborted) continue
-      if (ageMs >= 0.9 * leaseMs) {
-        const problem = `${nameOfRun(this.#parts.messages.calls.workflow, held.id)} is no longer leased to this worker: its lease expired`
-        held.lose(new TidemarkError('INVALID_RECORD_STATE', problem + this.#blocks.explain(leaseMs, 'lease')))
-      } else if (!held.isExtending && ageMs >= Math.min(EXTEND_MS / 2, leaseMs / 4)) void held.extend()
+      this.#checkLease(held)
+      if (!held.signal.aborted && !held.isExtending && nowMs - held.extendedMs >= Math.min(EXTEND_MS / 2, leaseMs / 4)) void held.extend()
     }
     this.#polls.schedule()
+  }
+
+  #checkLease(held: HeldRun): void {
+    const { leaseMs } = this.#settings
+    if (held.signal.aborted || this.#runtime.clock.monotonic() - held.extendedMs < 0.9 * leaseMs) return
+    const problem = `${nameOfRun(this.#parts.messages.calls.workflow, held.id)} is no longer leased to this worker: its lease expired`
+    held.lose(new TidemarkError('INVALID_RECORD_STATE', problem + this.#blocks.explain(leaseMs, 'lease')))
   }
 
   /** Starts a run for each record in the workflow's topic. A record that cannot be an input becomes a dead letter. */

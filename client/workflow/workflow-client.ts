@@ -5,7 +5,7 @@ import type { RunMessage, RunStatus as StatusMessage } from '../../protocol/gen/
 import { followRun } from '../../protocol/journals/output.ts'
 import { type Duration, formatDuration, parseDuration } from '../../protocol/text/units.ts'
 import { checkName, missingRunResult, nameOfRun } from '../../protocol/workflows/runs.ts'
-import { detailsOfRun, History, type RunStep, type RunSummary, summaryOfRun } from '../../protocol/workflows/views.ts'
+import { detailsOfRun, readHistory, type RunStep, type RunSummary, summaryOfRun } from '../../protocol/workflows/views.ts'
 import { linkAbort } from '../../runtime/abort.ts'
 import { change } from '../admin/changes.ts'
 import { argumentError, checkFunction, checkSelection, checkSignal, isObject } from '../arguments.ts'
@@ -87,13 +87,8 @@ export class WorkflowClient<Input extends CodecOption, Result extends CodecOptio
 
   /** Returns the steps of a run since its last continuation, and the requests that it has received. A value that is not JSON is bytes. */
   async history(id: string, options: Abortable = {}): Promise<RunStep[]> {
-    const { startPosition } = await this.#describe(id, options, 'history')
-    const history = new History()
-    for await (const record of this.#calls.records(id, startPosition, options)) {
-      if (record.position > startPosition && record.entries[0]?.entry?.$case === 'started') break
-      history.add(record)
-    }
-    return history.steps.map(({ result, ...step }) => withJson(result === undefined ? step : { ...step, result: jsonOrBytes(result) }))
+    const steps = await readHistory(await this.#describe(id, options, 'history'), (from) => this.#calls.page(id, from, options))
+    return steps.map(({ result, ...step }) => withJson(result === undefined ? step : { ...step, result: jsonOrBytes(result) }))
   }
 
   /** Waits until a run has finished, and resolves with its result. Rejects with `JOB_FAILED`, `JOB_CANCELLED` or `REQUEST_TIMED_OUT`. */

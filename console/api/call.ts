@@ -18,6 +18,7 @@ import type { RoutesServer } from '../../protocol/gen/tidemark/v1/routes.ts'
 import type { SchedulesServer } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import type { SchemasServer } from '../../protocol/gen/tidemark/v1/schemas.ts'
 import type { TransactionAdminServer } from '../../protocol/gen/tidemark/v1/transaction_admin.ts'
+import type { WorkflowsServer } from '../../protocol/gen/tidemark/v1/workflows.ts'
 
 interface Services {
   readonly Access: AccessServer
@@ -38,6 +39,7 @@ interface Services {
   readonly Schedules: SchedulesServer
   readonly Schemas: SchemasServer
   readonly TransactionAdmin: TransactionAdminServer
+  readonly Workflows: WorkflowsServer
 }
 
 /** Removes the index signature of a generated service type, leaving only its declared methods. */

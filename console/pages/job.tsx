@@ -17,10 +17,9 @@ import {
   statesOf,
 } from '../api/jobs.ts'
 import type { QueueName } from '../api/queues.ts'
-import type { Content } from '../api/records.ts'
 import { useLoaded } from '../api/use-loaded.ts'
-import { SHOWN_MAX, shortOf, sizeOf, textOf } from '../parts/content.ts'
-import { SchemaHint } from '../parts/decoded.tsx'
+import { shortOf } from '../parts/content.ts'
+import { Block, Facts, Stack } from '../parts/facts.tsx'
 import { TextField } from '../parts/field.tsx'
 import { count, numberOf, timeInSeconds } from '../parts/format.ts'
 import { JobState } from '../parts/job-state.tsx'
@@ -202,22 +201,6 @@ function Cause({ job, id, cause }: { readonly job: JobName; readonly id: string;
   )
 }
 
-function Facts({ facts }: { readonly facts: Readonly<Record<string, ComponentChildren>> }) {
-  return (
-    <dl class="facts">
-      {Object.entries(facts).map(
-        ([name, fact]) =>
-          fact && (
-            <>
-              <dt key={name}>{name}</dt>
-              <dd>{fact}</dd>
-            </>
-          ),
-      )}
-    </dl>
-  )
-}
-
 function Dependencies({ job, ids }: { readonly job: JobName; readonly ids: readonly string[] }) {
   const [shownMax, setShownMax] = useState(DEPENDENCIES_STEP)
   const shown = ids.slice(0, shownMax)
@@ -237,14 +220,6 @@ function Dependencies({ job, ids }: { readonly job: JobName; readonly ids: reado
       )}
     </>
   )
-}
-
-function Stack({ text }: { readonly text: string | undefined }) {
-  return text ? (
-    <div class="stack">
-      <Block label="Stack trace" content={{ kind: 'text', text }} />
-    </div>
-  ) : null
 }
 
 /** The job's record, without the headers that the rest of the page shows. */
@@ -275,25 +250,5 @@ function Result({ topic, bytes }: { readonly topic: string; readonly bytes: stri
     <Block label="Result" content={content}>
       <code>tidemark queue result</code> prints all of it.
     </Block>
-  )
-}
-
-/** `children` is shown if the content is truncated. */
-function Block({ label, content, children }: { readonly label: string; readonly content: Content; readonly children?: ComponentChildren }) {
-  const text = textOf(content, content.kind === 'binary' ? 'Hex' : 'JSON')
-  const isWhole = text.length <= SHOWN_MAX && sizeOf(content) <= (content.kind === 'binary' ? SHOWN_MAX / 4 : SHOWN_MAX)
-  return (
-    <>
-      <h2>{label}</h2>
-      <pre tabIndex={0} aria-label={label}>
-        {text.slice(0, SHOWN_MAX)}
-      </pre>
-      <SchemaHint content={content} />
-      {!isWhole && (
-        <p class="hint">
-          The {label.toLowerCase()} is truncated. {children}
-        </p>
-      )}
-    </>
   )
 }

@@ -1,6 +1,7 @@
 /** The entries of journals, their limits, and the shard of a journal. */
 import { TidemarkError } from '../errors.ts'
 import type { JournalEntry } from '../gen/tidemark/v1/journals.ts'
+import { isJson } from '../json/json-check.ts'
 import { partitionForKey } from '../records/partitioner.ts'
 
 const MIB = 1024 * 1024
@@ -56,6 +57,12 @@ export function checkChunk(json: string, writtenBytes: number, owner: string): n
   if (writtenBytes + bytes > OUTPUT_BYTES_MAX)
     throw new TidemarkError('LIMIT_EXCEEDED', `${owner}: the limit of 16 MiB of output is reached`, { outcome: 'failed' })
   return bytes
+}
+
+/** Throws unless a chunk is JSON on one line, which a server-sent event can embed. */
+export function checkChunkText(json: string, owner: string): void {
+  if (/[\r\n]/.test(json) || !isJson(Buffer.from(json)))
+    throw new TidemarkError('INVALID_REQUEST', `${owner}: a chunk must be JSON without line breaks`, { outcome: 'failed' })
 }
 
 /** `id` is the id of a run, or the result of `outputIdOf`. */

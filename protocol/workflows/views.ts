@@ -1,6 +1,6 @@
 /** The status and the history of a run, as the library, the HTTP API and the console show them. Values are still encoded. */
 import type { Entry } from '../journals/entries.ts'
-import type { JournalRecord, StepEnded, WaitEnded, WaitOpened } from '../gen/tidemark/v1/journals.ts'
+import type { JournalPage, JournalRecord, StepEnded, WaitEnded, WaitOpened } from '../gen/tidemark/v1/journals.ts'
 import type { RunStatus } from '../gen/tidemark/v1/workflows.ts'
 import type { RunState } from './runs.ts'
 
@@ -122,10 +122,28 @@ export function detailsOfRun(status: RunStatus): RunDetails {
   }
 }
 
+export function unservedText(versions: readonly number[]): string {
+  return versions.includes(0) ? 'no worker is running' : `no worker has version ${versions.join(' or ')}`
+}
+
+/** Reads the history of a run's current generation. `read` returns the page of its journal that begins at a position. */
+export async function readHistory(
+  { startPosition, length }: Pick<RunStatus, 'startPosition' | 'length'>,
+  read: (from: number) => Promise<Pick<JournalPage, 'records' | 'next'>>,
+): Promise<RunStep<Buffer>[]> {
+  const history = new History()
+  for (let from = startPosition; from < length;) {
+    const { records, next } = await read(from)
+    for (const record of records) if (record.position < length) history.add(record)
+    from = next
+  }
+  return history.steps
+}
+
 type Step = { -readonly [Field in keyof RunStep]: RunStep<Buffer>[Field] }
 
 /** Builds the history of one generation from its records. */
-export class History {
+class History {
   readonly steps: Step[] = []
   readonly #open = new Map<string, Step>()
   readonly #events = new Map<number, Buffer | undefined>()

@@ -1,7 +1,7 @@
 /**
  * Routes all HTTP requests except health checks and metrics.
  *
- * This does not use a web framework: there are a dozen routes with at most one path parameter each, and request bodies must be read under the node's
+ * This does not use a web framework: there are two dozen routes with at most one path parameter each, and request bodies must be read under the node's
  * memory budget, which rules out a framework's body parsing.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -20,8 +20,6 @@ import { type BodyExchange, BodyMemory, contentType, RequestBody } from './reque
 import type { Route } from './route.ts'
 import { ROUTES } from './routes.ts'
 import { handleRegistry } from './schema-registry.ts'
-
-const TOPIC = '{topic}'
 
 /**
  * Matches `/nodes/ID/…`, the path of a request to forward to node ID. It does not match `/nodes/1/nodes/2/…`, so a request is forwarded at
@@ -103,19 +101,19 @@ function isAwsRequest(request: Exchange['request']): boolean {
   return /[?&]Action=/.test(url) || (method === 'POST' && contentType(request) === 'application/x-www-form-urlencoded')
 }
 
-/** Finds the route of a request, and the topic name in its path. Throws `UNSUPPORTED` if no route matches. */
+/** Finds the route of a request, and the name of the topic or workflow in its path. Throws `UNSUPPORTED` if no route matches. */
 function routeOf(method = '', path: string): { readonly route: Route; readonly name: string } {
   const parts = path.split('/')
   const matching = ROUTES.filter((route) => {
     const pattern = route.path.split('/')
-    return pattern.length === parts.length && pattern.every((part, index) => part === TOPIC || part === parts[index])
+    return pattern.length === parts.length && pattern.every((part, index) => part.startsWith('{') || part === parts[index])
   })
   const route = matching.find((one) => one.method === method)
   if (route === undefined) {
     const methods = matching.map((one) => one.method).join(' and ')
     throw new TidemarkError('UNSUPPORTED', methods === '' ? `no route for ${path}` : `${path} does not support ${method}, only ${methods}`)
   }
-  return { route, name: decodeSegment(parts[route.path.split('/').indexOf(TOPIC)] ?? '') }
+  return { route, name: decodeSegment(parts[route.path.split('/').findIndex((part) => part.startsWith('{'))] ?? '') }
 }
 
 function decodeSegment(part: string): string {

@@ -20,7 +20,7 @@ import { errorBody } from './status.ts'
 const EVENTS_MAX = 1000
 
 /** An idle stream sends a comment this often, because proxies close silent connections. */
-const KEEP_ALIVE_MS = 15_000
+export const KEEP_ALIVE_MS = 15_000
 
 /** Formats the records of one batch, in order. */
 export type Formatter = (record: ReadRecord) => PendingText
@@ -104,10 +104,10 @@ function waitOutRetriable(error: unknown): readonly ReadRecord[] {
   throw error
 }
 
-function writeHead(response: http.ServerResponse): void {
+export function writeHead(response: http.ServerResponse): void {
   response.writeHead(200, { 'content-type': 'text/event-stream', 'cache-control': 'no-store', 'x-accel-buffering': 'no' })
 }
 
-function errorEvent(error: TidemarkError): string {
+export function errorEvent(error: TidemarkError): string {
   return `event: error\ndata: ${JSON.stringify(errorBody(error))}\n\n`
 }

@@ -1,6 +1,10 @@
 /** The requests about one job, which is identified by its id, or by its group, partition and offset. */
 import { isUtf8 } from 'node:buffer'
+import { JournalSelection } from '../../../protocol/gen/tidemark/v1/journals.ts'
 import { qualifiedId, queueRefOf } from '../../../protocol/jobs/custom-ids.ts'
+import { parseJobId } from '../../../protocol/jobs/job-ids.ts'
+import { followJob } from '../../../protocol/journals/output.ts'
+import { readJobOutput } from '../../journals/operations/job-output.ts'
 import { missingResultError, reasonWithCause } from '../../../protocol/jobs/job-states.ts'
 import { isJson } from '../../../protocol/json/json-check.ts'
 import { compactJson } from '../../../protocol/json/json-source.ts'
@@ -15,7 +19,8 @@ import { retryJob, runJobNow } from '../../queues/operations/rerun-job.ts'
 import { type CancelJobRequest, selectionOf } from '../../queues/status/job-queries.ts'
 import { isFinal, type JobStatus } from '../../queues/status/job-status.ts'
 import { type Exchange, reply } from './exchange.ts'
-import { durationOf } from './json.ts'
+import { durationOf, isJsonText } from './json.ts'
+import { FROM, LONG_WAIT_MS, nextPage, OUTPUT_STREAM, streamOutput } from './output-stream.ts'
 import { runLongRequest, throwIfRevoked } from './long-request.ts'
 import { numberOf, queryOf } from './query.ts'
 import { bodyOf } from './json-body.ts'
@@ -29,6 +34,7 @@ const JOB = {
   offset: count,
 }
 const QUERY = { ...JOB, wait: described(text, 'How long to wait for the job to finish, such as 20s.') }
+const OUTPUT_QUERY = { ...JOB, from: FROM }
 const CANCEL_FIELDS = { ...JOB, freeDedupe: flag('Lets another job use its dedupe value.') }
 const RETRY_FIELDS = {
   ...JOB,
@@ -55,6 +61,13 @@ export const JOB_ROUTES: readonly Route[] = [
     summary: 'Returns the result of a job as it is stored. Responds with 204 if it is empty, and with 202 if the job has not finished.',
     response: { ...json({}), 'application/octet-stream': {} },
     handle: result,
+  },
+  {
+    ...{ ...READ, ...OUTPUT_STREAM, query: OUTPUT_QUERY },
+    path: '/queues/{topic}/output',
+    operationId: 'getJobOutput',
+    summary: 'Streams what a job writes, and then its outcome.',
+    handle: output,
   },
   {
     ...change(CANCEL_FIELDS),
@@ -91,6 +104,39 @@ function result(exchange: Exchange, broker: Broker, context: RequestContext, top
     exchange.response.setHeader('x-content-type-options', 'nosniff')
     if (job.result === null) exchange.response.writeHead(204, { 'cache-control': 'no-store' }).end()
     else reply(exchange, 200, isJsonText(job.result) ? 'application/json' : 'application/octet-stream', job.result)
+  })
+}
+
+function output(exchange: Exchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
+  const query = queryOf(exchange.request, OUTPUT_QUERY)
+  const { id, offset, ...queue } = jobOf(topic, query)
+  const name = id ?? { ...queue, offset }
+  return runLongRequest(broker, context, describePermissions(queue), (caller) => {
+    const describe = async (maxWaitMs = 0, signal = caller.signal) => {
+      const request = { ...queue, ...selectionOf({ ...queue, id, offset }), maxWaitMs, finishedOnly: false }
+      const [job] = (await describeJobs({ ...caller, signal }, broker, request)) as [JobStatus]
+      if (job.state === 'unknown' || job.state === 'expired') throw missingResultError(name, job)
+      return { ...job, ...(job.duplicateOf ?? { partition: job.id === undefined ? queue.partition : parseJobId(job.id).partition }) }
+    }
+    const finished = async (signal: AbortSignal): ReturnType<typeof describe> => {
+      for (;;) {
+        const job = await describe(LONG_WAIT_MS, signal)
+        signal.throwIfAborted()
+        if (isFinal(job)) return job
+      }
+    }
+    const read = (job: string, from: number, signal?: AbortSignal) => {
+      const request = { ...queue, cursors: [{ id: job, from, selection: JournalSelection.OUTPUT }], maxWaitMs: signal ? LONG_WAIT_MS : 0 }
+      return nextPage(signal ?? caller.signal, () => readJobOutput({ ...caller, signal: signal ?? caller.signal }, broker, request))
+    }
+    return streamOutput<JobStatus>(exchange, query.from, caller.signal, {
+      check: describe,
+      follow: (from) => followJob({ name, timers: exchange.timers, signal: caller.signal, status: describe, finished, read }, from),
+      endOf: (job) => {
+        const fields = JSON.stringify({ type: 'end', state: job.state, reason: reasonWithCause(job) || undefined })
+        return job.result === null ? fields : `${fields.slice(0, -1)},${resultMember(job.result)}}`
+      },
+    })
   })
 }
 
@@ -177,8 +223,4 @@ function resultMember(bytes: Buffer): string {
   if (!isUtf8(bytes)) return `"resultBase64":"${bytes.toString('base64')}"`
   const text = bytes.toString()
   return `"result":${/^\s*[[{]/.test(text) && isJson(bytes) ? compactJson(text) : JSON.stringify(text)}`
-}
-
-function isJsonText(bytes: Buffer): boolean {
-  return isUtf8(bytes) && isJson(bytes)
 }

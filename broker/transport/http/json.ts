@@ -1,7 +1,9 @@
 /** Parses and validates JSON request bodies, within limits on their size in memory. */
+import { isUtf8 } from 'node:buffer'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Duration, parseDuration } from '../../../protocol/text/units.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
+import { isJson } from '../../../protocol/json/json-check.ts'
 import { measureJson } from '../../../protocol/json/json-source.ts'
 import type { ParsedJson } from '../../../protocol/json/record-input.ts'
 
@@ -84,4 +86,8 @@ export function durationOf(value: unknown, name: string): number {
   } catch (error) {
     throw invalidRequest((error as Error).message)
   }
+}
+
+export function isJsonText(bytes: Buffer): boolean {
+  return isUtf8(bytes) && isJson(bytes)
 }

@@ -3,6 +3,7 @@ import { ApiDescriptors } from '../../../protocol/grpc/api-descriptors.ts'
 import { ERRORS } from '../../../protocol/errors.ts'
 import { JOB_STATE_NAMES } from '../../../protocol/jobs/job-states.ts'
 import { type CallSchema, schemasOf } from '../../../protocol/json/json-schema.ts'
+import { RUN_STATES } from '../../../protocol/workflows/runs.ts'
 import { isForClients } from './connect-calls.ts'
 import { NEW_JOB } from './job-writes.ts'
 import {
@@ -24,7 +25,9 @@ import {
 } from './route.ts'
 import { ROUTES } from './routes.ts'
 
-const TAGS: Readonly<Record<string, string>> = { topics: 'Records', queues: 'Jobs', transactions: 'Transactions' }
+const TAGS: Readonly<Record<string, string>> = { topics: 'Records', queues: 'Jobs', transactions: 'Transactions', workflows: 'Runs' }
+
+const RUN_RESULT = { result: {}, resultBase64: described(text, 'The result in base64, if it is not JSON.') }
 
 const OWN_SCHEMAS: Fields = {
   JobStatus: object(
@@ -51,6 +54,51 @@ const OWN_SCHEMAS: Fields = {
       warning: described(text, 'Present if the group has no workers on the topic, so that its name may be mistyped.'),
     },
     ['state', 'attempts'],
+  ),
+  Run: object(
+    {
+      id: text,
+      state: { type: 'string', enum: [...RUN_STATES] },
+      version: count,
+      startedAt: count,
+      changedAt: described(count, 'When it entered its state, in milliseconds since 1970.'),
+      waitingFor: described(list(ref('RunWait')), 'The first 100 waits, or 3 in a listing.'),
+      waitCount: count,
+      runningSteps: list(text),
+      undoing: flag('It is being cancelled, or undone after a failure.'),
+      canRetry: { type: 'boolean' },
+      canCancel: { type: 'boolean' },
+      reason: described(text, 'Why it has failed.'),
+      warning: described(text, 'Present if no worker requests the runs of its version.'),
+      step: described(text, 'The step at which it has failed. Listings omit the fields from here on.'),
+      stack: text,
+      undone: { type: 'boolean' },
+      parent: object({ workflow: text, id: text, step: text }),
+      pendingEvents: list(text),
+      input: {},
+      inputBase64: described(text, 'The input in base64, if it is not JSON.'),
+      ...RUN_RESULT,
+    },
+    ['id', 'state', 'version', 'startedAt', 'changedAt', 'waitingFor', 'waitCount', 'runningSteps', 'undoing', 'canRetry', 'canCancel'],
+  ),
+  RunWait: object({ name: text, kind: text, until: count, event: text, job: text, child: object({ workflow: text, id: text }) }, [
+    'name',
+    'kind',
+  ]),
+  RunStep: object(
+    {
+      name: text,
+      kind: text,
+      state: text,
+      attempts: count,
+      startedAt: count,
+      duration: described(count, 'In milliseconds.'),
+      errors: described(list(object({ attempt: count, failedAt: count, reason: text })), 'The last ten errors, oldest first.'),
+      stack: text,
+      wait: ref('RunWait'),
+      ...RUN_RESULT,
+    },
+    ['name', 'kind', 'state', 'attempts', 'startedAt', 'errors'],
   ),
   NewRecord: object({ ...CONTENT, ...PLACEMENT, ...DELAY }, []),
   NewJob: object(NEW_JOB, []),
@@ -146,7 +194,8 @@ export function openApi(version: string): object {
 function operationOf({ path, operationId, summary, query = {}, headers = {}, request, response }: Route): object {
   const parameters = (location: string, schemas: Fields) =>
     Object.entries(schemas).map(([name, schema]) => ({ name, in: location, schema, ...(location === 'path' && { required: true }) }))
-  const inPath = path.includes('{topic}') ? parameters('path', { topic: text }) : []
+  const [, name] = /\{(\w+)\}/.exec(path) ?? []
+  const inPath = name === undefined ? [] : parameters('path', { [name]: text })
   return {
     operationId,
     summary,

@@ -10,7 +10,7 @@ export type Fields<Name extends string = string> = Readonly<Record<Name, JsonSch
 /** The router, `/openapi.json` and the reference pages all read this. A handler accepts the fields that its route describes. */
 export interface Route {
   readonly method: 'GET' | 'POST'
-  /** The value of the `{topic}` segment is passed to `handle`. */
+  /** The value of the `{topic}` or `{workflow}` segment is passed to `handle`. */
   readonly path: string
   readonly operationId: string
   readonly summary: string
@@ -21,7 +21,7 @@ export interface Route {
   /** The schemas of the body, keyed by media type. */
   readonly request?: Fields
   readonly response: Fields
-  handle(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void>
+  handle(exchange: BodyExchange, broker: Broker, context: RequestContext, name: string): Promise<void>
 }
 
 export const READ_TOPIC = [topic('read')]

@@ -45,11 +45,11 @@ async function requireRun({ broker, workflow }: WorkflowCall, shard: RunShard, k
   if (shard.entities.get(key)?.exists !== true) throw unknownRun(nameOfRun(workflow, id.slice(0, 300)))
 }
 
-export async function describeRun(context: RequestContext, broker: WorkflowDeps, request: RunName): Promise<Sent<RunStatus>> {
+export async function describeRun(context: RequestContext, broker: WorkflowDeps, request: RunName): Promise<RunStatus> {
   const { workflow, id } = request
   const call = await workflowCall(context, broker, workflow, 'read')
   const { store } = call
-  return atCoordinator(call, checkName(id, 'the id of a run', 'INVALID_REQUEST'), ['Workflows/DescribeRun', request], async () => {
+  const described = atCoordinator(call, checkName(id, 'the id of a run', 'INVALID_REQUEST'), ['Workflows/DescribeRun', request], async () => {
     const { shard, key } = store.locate(call.owner, id)
     await requireRun(call, shard, key, id)
     const { status, startOffset, endOffset } = await store.change(shard, key, (run) => () => {
@@ -65,13 +65,14 @@ export async function describeRun(context: RequestContext, broker: WorkflowDeps,
     const { input, parent } = start?.$case === 'started' ? start.value : { input: undefined, parent: undefined }
     return { ...status, input, parent, outcome, reason: outcome?.error?.message ?? '' }
   })
+  return described as Promise<RunStatus>
 }
 
 function endOffsetOf(run: Run): number | undefined {
   return run.ended && run.offsetAt(run.ended.position)
 }
 
-export async function listRuns(context: RequestContext, broker: WorkflowDeps, request: ListRunsRequest): Promise<Sent<ListRunsResponse>> {
+export async function listRuns(context: RequestContext, broker: WorkflowDeps, request: ListRunsRequest): Promise<ListRunsResponse> {
   const call = await workflowCall(context, broker, request.workflow, 'read')
   const limit = request.limit || PAGE_RUNS
   checkRange('limit', limit, 1, PAGE_RUNS_MAX)
@@ -81,7 +82,7 @@ export async function listRuns(context: RequestContext, broker: WorkflowDeps, re
   const local = async (): Promise<ListRunsResponse> => ({ runs: await listLocal(call, request.states, after, limit + 1), nextCursor: '' })
   if (context.isForwarded) return local()
   const pages = await fromAllNodes(context, broker, 'Workflows/ListRuns', request, local)
-  const runs = pages.flatMap((page) => page.runs).sort(newestFirst)
+  const runs = pages.flatMap((page) => page.runs as RunStatus[]).sort(newestFirst)
   const last = runs.length > limit ? runs[limit - 1] : undefined
   return {
     runs: runs.slice(0, limit),

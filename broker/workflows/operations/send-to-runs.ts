@@ -5,6 +5,7 @@ import type { ChangeRunRequest, ChangeRunResponse, RunMessage, SendToRunsRequest
 import { entryOf, sizeOfEntry } from '../../../protocol/journals/entries.ts'
 import { checkName, checkValueSize, nameOfRun, topicOfWorkflow } from '../../../protocol/workflows/runs.ts'
 import { authorize } from '../../access/access.ts'
+import type { ChangeDescriber } from '../../access/audit/audited.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { atCoordinator, changeEach, firstOf } from '../../journals/journal-requests.ts'
 import { checkCount, invalidRequest } from '../../limits/request-checks.ts'
@@ -15,6 +16,9 @@ import { stage } from '../staging.ts'
 import { permissionsOf, type WorkflowCall, type WorkflowDeps, workflowCall } from './workflow-call.ts'
 
 const TRACE_HEADERS_MAX = 16
+
+export const RUN_CANCELLATION = runChange('cancel-run')
+export const RUN_RETRY = runChange('retry-run')
 
 export async function sendToRuns(
   context: RequestContext,
@@ -116,4 +120,11 @@ async function changeRun(
       return () => ({ applied })
     })
   })
+}
+
+function runChange(action: string): ChangeDescriber<ChangeRunRequest, ChangeRunResponse> {
+  return {
+    requested: ({ workflow, id }) => ({ action, type: 'workflow', name: workflow, details: `run ${id.slice(0, 300)}` }),
+    applied: (requested, { applied }) => (applied ? requested : undefined),
+  }
 }

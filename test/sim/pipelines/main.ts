@@ -8,6 +8,7 @@ import { runMirror } from './mirrors/run.ts'
 import { runMixed } from './mixed/run.ts'
 import { runPipeline } from './run.ts'
 import { addCounts, type Counts } from './verdict.ts'
+import { runWorkflows } from './workflows/run.ts'
 
 const WORKLOADS = {
   routes: { run: runPipeline, suite: 'pipelines' },
@@ -16,11 +17,12 @@ const WORKLOADS = {
   mirrors: { run: runMirror, suite: 'mirror-pipelines' },
   amqp: { run: runAmqp, suite: 'amqp-pipelines' },
   mixed: { run: runMixed, suite: 'mixed-pipelines' },
+  workflows: { run: runWorkflows, suite: 'workflow-pipelines' },
 }
 
 const { values } = flagsOf({
   options: {
-    /** `routes`, `jobs`, `single-jobs`, `mirrors`, `amqp` or `mixed`. */
+    /** `routes`, `jobs`, `single-jobs`, `mirrors`, `amqp`, `mixed` or `workflows`. */
     workload: { type: 'string', default: 'routes' },
     /** Runs only this seed. */
     seed: { type: 'string' },
