@@ -179,3 +179,9 @@ export async function withCost<T>(
     },
   }
 }
+
+/** Prints a measurement. A missed goal makes the exit status 1. */
+export function reportGoal(text: string, isMet: boolean): void {
+  console.log(isMet ? text : `${text} MISSED`)
+  if (!isMet) process.exitCode = 1
+}

@@ -7,6 +7,9 @@ import { withNode } from './harness.ts'
 /** Environment that enables a node's inspector. */
 export const INSPECTED = { NODE_OPTIONS: '--inspect=127.0.0.1:0' }
 
+/** The default of `limits.state_memory` with a heap of 2 GiB. */
+export const STATE_BUDGET_MIB = 1200
+
 /** Heap growth in KiB for each of the `count` objects that `make` creates. */
 export function heapOfEach(count: number, make: (tm: Tidemark, node: NodeProcess) => Promise<unknown>): Promise<number> {
   const work = async (tm: Tidemark, node: NodeProcess): Promise<number> => {

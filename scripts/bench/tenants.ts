@@ -7,17 +7,14 @@ import { randomInt, randomUUID } from 'node:crypto'
 import type { AddOptions, QueueLimits, Tidemark } from '../../client/index.ts'
 import type { NodeProcess } from '../../test/support/node-process.ts'
 import { countOf, flagsOf, knownOf } from '../flags.ts'
-import { median, settled, timed, withNode } from './harness.ts'
-import { heapKib, INSPECTED } from './heap.ts'
+import { median, reportGoal, settled, timed, withNode } from './harness.ts'
+import { heapKib, INSPECTED, STATE_BUDGET_MIB } from './heap.ts'
 
 const TOPIC = 'jobs'
 const STEP = 5000
 const SMALL_KEYS = 1000
 const LOOKUPS = 500
 const LOOKUP_GROWTH_MAX = 2
-
-/** The default of `limits.state_memory` with a heap of 2 GiB. */
-const BUDGET_MIB = 1200
 
 type Jobs = ReturnType<typeof queueOf>
 
@@ -63,11 +60,6 @@ function queueOf(tm: Tidemark) {
   return tm.queue(TOPIC, { group: 'workers' })
 }
 
-function report(text: string, isMet: boolean): void {
-  console.log(isMet ? text : `${text} MISSED`)
-  if (!isMet) process.exitCode = 1
-}
-
 /** Puts an urgent job, and then one job for each small key, behind the backlog of one key. */
 async function turns(tm: Tidemark): Promise<void> {
   const [queue, producer, count] = [queueOf(tm), tm.producer(), 1_000_000 * share]
@@ -77,7 +69,7 @@ async function turns(tm: Tidemark): Promise<void> {
   let startedMs = performance.now()
   for await (const job of queue.receive({ max: 1 })) {
     const ms = Math.round(performance.now() - startedMs)
-    report(`behind ${count} jobs, the first to start is ${String(job.value)}, after ${ms} ms`, String(job.value) === 'urgent')
+    reportGoal(`behind ${count} jobs, the first to start is ${String(job.value)}, after ${ms} ms`, String(job.value) === 'urgent')
     await job.ack()
     break
   }
@@ -90,7 +82,7 @@ async function turns(tm: Tidemark): Promise<void> {
     else if (++smallCount === SMALL_KEYS) break
   }
   const ms = Math.round(performance.now() - startedMs)
-  report(`${SMALL_KEYS} small keys have run after ${ms} ms, and after ${largeCount} jobs of the large key`, largeCount <= 1)
+  reportGoal(`${SMALL_KEYS} small keys have run after ${ms} ms, and after ${largeCount} jobs of the large key`, largeCount <= 1)
 }
 
 /** Runs `count` jobs on a new node, and then calls `work` with a lookup among them. */
@@ -108,7 +100,7 @@ function withJobs(growth: Growth, count: number, work: (lookUp: () => Promise<un
     await running
     const perSecond = Math.round((count * 1000) / (performance.now() - startedMs))
     const mib = Math.round((await heapKib(node)) / 1024)
-    report(`${count} ${growth.items}: ${mib} MiB, filled at ${perSecond} jobs/s`, mib <= BUDGET_MIB)
+    reportGoal(`${count} ${growth.items}: ${mib} MiB, filled at ${perSecond} jobs/s`, mib <= STATE_BUDGET_MIB)
     await work(() => growth.lookUp(queue, count))
   })
 }
@@ -122,7 +114,7 @@ function compare(growth: Growth): Promise<void> {
       const pairs: [number, number][] = []
       for (let done = 0; done < LOOKUPS; done++) pairs.push([await timed(lookUpTenth), await timed(lookUpFull)])
       const [tenthMs, fullMs] = [median(pairs.map(([ms]) => ms)), median(pairs.map(([, ms]) => ms))]
-      report(`a lookup takes ${fullMs.toFixed(2)} ms, and ${tenthMs.toFixed(2)} ms at a tenth`, fullMs <= LOOKUP_GROWTH_MAX * tenthMs)
+      reportGoal(`a lookup takes ${fullMs.toFixed(2)} ms, and ${tenthMs.toFixed(2)} ms at a tenth`, fullMs <= LOOKUP_GROWTH_MAX * tenthMs)
     }),
   )
 }

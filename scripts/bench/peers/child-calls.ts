@@ -10,9 +10,13 @@ export interface ChildCalls<Calls extends Methods<Calls>> {
   close(): void
 }
 
-/** Runs `node <file> <library> <port>`, and resolves when that process has called `serveCalls`. */
-export async function forkCalls<Calls extends Methods<Calls>>(file: string, library: string, port: number): Promise<ChildCalls<Calls>> {
-  const child = fork(file, [library, String(port)])
+/** Runs `node <file> <library> <address>`, and resolves when that process has called `serveCalls`. */
+export async function forkCalls<Calls extends Methods<Calls>>(
+  file: string,
+  library: string,
+  address: number | string,
+): Promise<ChildCalls<Calls>> {
+  const child = fork(file, [library, String(address)])
   const ended = once(child, 'exit').then(() => [{ error: 'the client process exited' }])
   const response = async (): Promise<never> => {
     const [{ result, error }] = (await Promise.race([once(child, 'message'), ended])) as [{ result: never; error?: string }]

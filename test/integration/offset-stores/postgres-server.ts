@@ -24,7 +24,7 @@ export interface PostgresServer {
 }
 
 /** Starts a server. If PostgreSQL is not installed, throws in CI and returns undefined elsewhere. */
-export async function startPostgres(): Promise<PostgresServer | undefined> {
+export async function startPostgres(overrides: readonly string[] = []): Promise<PostgresServer | undefined> {
   const binaries = findBinaries(['initdb', 'postgres'], POSTGRES_MISSING)
   if (binaries === undefined) return undefined
   const [password, port] = [randomBytes(16).toString('hex'), await freePort()]
@@ -33,7 +33,7 @@ export async function startPostgres(): Promise<PostgresServer | undefined> {
   const close = await startServer({
     files: { password },
     prepare: (options) => promisify(execFile)(join(binaries, 'initdb'), init, options),
-    command: [join(binaries, 'postgres'), '-D', 'data', ...settings.flatMap((setting) => ['-c', setting])],
+    command: [join(binaries, 'postgres'), '-D', 'data', ...[...settings, ...overrides].flatMap((setting) => ['-c', setting])],
     readyText: 'ready to accept connections',
     stopSignal: 'QUIT',
   })
