@@ -29,6 +29,9 @@ const SWEEP_INTERVAL_MS = 3_600_000
 
 const JOURNAL_BYTES = 300
 
+/** Adding up the node's memory costs more than a write, so a journal does it only after this many records. */
+const MEMORY_CHECK_RECORDS = 100
+
 const JOB = /^(0|[1-9]\d{0,8})-(0|[1-9]\d{0,14})$/
 
 export class OutputJournal extends Journal {
@@ -96,7 +99,7 @@ export class JobOutput {
         throw new TidemarkError('BUSY', `another delivery of ${name} has written`, { outcome: 'failed' })
       if (isOwn && sequence > journal.sequence + 1) throw lost()
       if (!isOwn || sequence > journal.sequence) {
-        this.#broker.stateMemory.checkNew('store the output of a job')
+        if (journal.length % MEMORY_CHECK_RECORDS === 0) this.#broker.stateMemory.checkNew('store the output of a job')
         chunks.reduce((bytes, json) => bytes + checkChunk(json, bytes, name), isOwn ? journal.bytes : 0)
         const marker = isOwn || !journal.exists ? [] : [retryMarker()]
         draft.append([...marker, ...chunks.map((json) => chunkEntry(json))], { lease, sequence, attempt })

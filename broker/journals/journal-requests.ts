@@ -17,7 +17,7 @@ import { checkCount, invalidRequest } from '../limits/request-checks.ts'
 import type { MethodName, RequestOf, ResponseOf, Sent } from '../records/method.ts'
 import { LONG_POLL_GRACE_MS } from '../records/router.ts'
 import type { JournalServices, JournalShard, JournalStore, Owner } from './journal-store.ts'
-import { type Journal, outcomeIn } from './journal.ts'
+import { type Journal, outcomeIn, outcomeKey } from './journal.ts'
 
 /** The approximate size of the records in a response, and their maximum number. */
 const RESPONSE_BYTES = 2 * 1024 * 1024
@@ -63,13 +63,14 @@ export async function changeEach<J extends Journal, Item>(
   items: readonly Item[],
   change: (item: Item) => Promise<Partial<JournalChange>>,
 ): Promise<ChangeJournalsResponse> {
-  const results = await Promise.allSettled(items.map(change))
-  const resultOf = (result: (typeof results)[number]): JournalChange => ({
-    error: result.status === 'rejected' ? toErrorDetail(TidemarkError.from(result.reason)) : undefined,
-    ...{ length: 0, sequence: 0, isReleased: false },
-    ...(result.status === 'fulfilled' && result.value),
+  const changed = ({ length = 0, sequence = 0, isReleased = false }: Partial<JournalChange>): JournalChange => ({
+    error: undefined,
+    length,
+    sequence,
+    isReleased,
   })
-  return { results: results.map(resultOf), leaders: store.leaders }
+  const failed = (error: unknown): JournalChange => ({ ...changed({}), error: toErrorDetail(TidemarkError.from(error)) })
+  return { results: await Promise.all(items.map((item) => change(item).then(changed, failed))), leaders: store.leaders }
 }
 
 /** Throws `BUSY` if the caller has exceeded a quota. A node that forwards the request leaves the quota to the coordinator. */
@@ -119,7 +120,7 @@ export async function readJournals<J extends Journal>(
         const plan = (): Promise<Plan<J>> => store.change(shard, key, (current) => () => planOf(shard, current, cursor, index, recordsMax))
         if (journal?.exists !== true && onMissing !== undefined) plans.push(onMissing(shard, key, cursor.id).then(plan).catch(failed))
         else if (maxWaitMs === 0 || hasNews(journal, cursor)) plans.push(plan().catch(failed))
-        else keys.push(key)
+        else keys.push(cursor.selection === JournalSelection.OUTCOME ? outcomeKey(key) : key)
       } catch (error) {
         plans.push(Promise.resolve(failed(error)))
       }

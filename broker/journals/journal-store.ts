@@ -17,7 +17,7 @@ import type { PartitionServices } from '../partitions/services.ts'
 import { RecordReader } from '../queues/leader/record-reader.ts'
 import type { Router, Target } from '../records/router.ts'
 import { JournalDraft } from './journal-draft.ts'
-import { type Journal, journalKey, type StoredRecord } from './journal.ts'
+import { type Journal, journalKey, outcomeKey, type StoredRecord } from './journal.ts'
 import { decodeStored, encodeStored } from './stored-records.ts'
 import { Waiters } from './waiters.ts'
 
@@ -154,6 +154,7 @@ export class JournalStore<J extends Journal> {
           if (records.length > 0) {
             this.#kind.written(shard, journal, records)
             this.waiters.wake(key)
+            if (journal.outcomePosition !== undefined || !journal.exists) this.waiters.wake(outcomeKey(key))
           }
           return respond()
         },

@@ -29,6 +29,11 @@ export function journalKey(topicId: string, id: string): string {
   return `${topicId}/${id}`
 }
 
+/** The key under which a request waits for the end of a journal, so that no append wakes it before. */
+export function outcomeKey(key: string): string {
+  return `/${key}`
+}
+
 export abstract class Journal implements Entity<StoredRecord> {
   writtenOffset = 0
   changedOffset = 0

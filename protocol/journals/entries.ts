@@ -1,7 +1,6 @@
 /** The entries of journals, their limits, and the shard of a journal. */
 import { TidemarkError } from '../errors.ts'
 import type { JournalEntry } from '../gen/tidemark/v1/journals.ts'
-import { isJson } from '../json/json-check.ts'
 import { partitionForKey } from '../records/partitioner.ts'
 
 const MIB = 1024 * 1024
@@ -59,9 +58,9 @@ export function checkChunk(json: string, writtenBytes: number, owner: string): n
   return bytes
 }
 
-/** Throws unless a chunk is JSON on one line, which a server-sent event can embed. */
+/** Throws unless a chunk is one line, which a server-sent event can embed. */
 export function checkChunkText(json: string, owner: string): void {
-  if (/[\r\n]/.test(json) || !isJson(Buffer.from(json)))
+  if (json === '' || /[\r\n]/.test(json))
     throw new TidemarkError('INVALID_REQUEST', `${owner}: a chunk must be JSON without line breaks`, { outcome: 'failed' })
 }
 
