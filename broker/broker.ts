@@ -226,10 +226,7 @@ export class Broker implements PartitionServices {
       runtime.log,
     )
     this.quotas = new Quotas(runtime.clock, parts.view.image.access, config.machine.nodeCount)
-    parts.view.subscribe((_, { changedAccess }) => {
-      this.quotas.apply(changedAccess)
-      if (changedAccess.some(affectsParked)) this.purgatory.wakeAll()
-    })
+    this.#followAccess()
     this.responseMemory = new ResponseMemory(Math.ceil(RESPONSE_MEMORY_FACTOR / config.machine.nodeCount) * config.limits.fetchBytesMax)
     this.readMemory = new ReadMemory(config.limits.readMemoryBytes, runtime)
     this.disconnects = config.disconnectTimeoutMs > 0 ? new Disconnects(runtime.timers, config.disconnectTimeoutMs) : undefined
@@ -263,6 +260,13 @@ export class Broker implements PartitionServices {
     this.exchanges = this.#add(new Exchanges(this))
     // The archive is closed after the others, because it takes the last restore point when clients can no longer write.
     this.archive = new Archive(this, parts.openStore)
+  }
+
+  #followAccess(): void {
+    this.view.subscribe((_, { changedAccess }) => {
+      this.quotas.apply(changedAccess)
+      if (changedAccess.some(affectsParked)) this.purgatory.wakeAll()
+    })
   }
 
   #add<Added extends Feature>(feature: Added): Added {

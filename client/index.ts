@@ -181,13 +181,13 @@ export type {
   QueueOptions,
   ReceivedJob,
   ReceiveOptions,
-  RetryOptions,
   RunningJob,
   ThreadJob,
   TransactionalBatchHandler,
   TransactionalJobHandler,
   WorkOptions,
 } from './queue/types.ts'
+export type { RetryOptions } from './queue/retry-options.ts'
 export type { Table } from './table/table.ts'
 export type { TableChange, TableEvents, TableListener, TableOptions, TableWriteOptions } from './table/types.ts'
 export {

@@ -39,7 +39,7 @@ export function itemOf(event: OutputEvent<unknown> & { readonly type: 'chunk' | 
 export function encodeChunk(chunk: unknown, owner: string): string {
   try {
     const json = stringifyJson(chunk)
-    if (json === undefined) throw new Error(`JSON cannot represent ${describeType(chunk)}`)
+    if (json === undefined) throw new TidemarkError('SERIALIZATION_FAILED', `JSON cannot represent ${describeType(chunk)}`)
     return json
   } catch (cause) {
     throw new TidemarkError('SERIALIZATION_FAILED', `${owner}: a chunk cannot be stored: ${thrownMessage(cause)}`, {

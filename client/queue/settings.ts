@@ -8,16 +8,8 @@ import { type Duration, formatDuration, parseDuration } from '../../protocol/tex
 import { argumentError, showNumber } from '../arguments.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import type { Codec } from '../topic.ts'
-import type {
-  BatchOptions,
-  PauseOptions,
-  PriorityOptions,
-  QueueName,
-  QueueOptions,
-  ReceiveOptions,
-  RetryOptions,
-  WorkOptions,
-} from './types.ts'
+import type { BatchOptions, PauseOptions, PriorityOptions, QueueName, QueueOptions, ReceiveOptions, WorkOptions } from './types.ts'
+import type { RetryOptions } from './retry-options.ts'
 
 /** The settings that a worker sends with each request. */
 export interface LeaseSettings {

@@ -3,6 +3,7 @@ import type { Duration } from '../../protocol/text/units.ts'
 import type { CodecOption } from '../topic.ts'
 import type { Transaction } from '../transactions/types.ts'
 import type { Message } from '../types.ts'
+import type { RetryOptions } from './retry-options.ts'
 
 /** A record that is leased to one worker until the worker settles it or the lease expires. */
 export interface Job<K, V> extends Message<K, V> {
@@ -104,19 +105,6 @@ export interface QueueLimits {
 export interface PauseOptions {
   /** `queue` (default) pauses all jobs, and `key` only those with the key of the rate-limited job. */
   readonly scope?: 'queue' | 'key'
-}
-
-/** The retry policy. Durations are milliseconds or strings such as `'10s'`. */
-export interface RetryOptions {
-  /**
-   * How many attempts may fail before the job is dead-lettered. If a worker crashes while it holds several jobs, so that the cause is
-   * unclear, the crash does not count as a failed attempt. Default 5.
-   */
-  readonly attempts?: number
-  /** The delay before the first retry. It doubles with each attempt. Default 10 s. */
-  readonly backoff?: Duration
-  /** The maximum backoff. Default 1 h. */
-  readonly backoffMax?: Duration
 }
 
 interface TakingOptions {

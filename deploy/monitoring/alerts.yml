@@ -455,6 +455,33 @@ groups:
           summary: "The endpoint of webhook {{ $labels.subscription }} keeps failing."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#failing-webhook"
 
+      - alert: TidemarkWorkflowWithoutWorkers
+        expr: max by (cluster, workflow) (tidemark_workflow_without_workers) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Workflow {{ $labels.workflow }} has waiting runs, but no worker for their version."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#stuck-workflow"
+
+      - alert: TidemarkWorkflowBacklog
+        expr: max by (cluster, workflow) (tidemark_workflow_oldest_waiting_seconds) > 900
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A run of workflow {{ $labels.workflow }} has waited over 15 minutes for a worker."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#stuck-workflow"
+
+      - alert: TidemarkWorkflowRunsFailed
+        expr: sum by (cluster, workflow) (tidemark_workflow_runs_unresolved) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Workflow {{ $labels.workflow }} has failed runs that must be retried or cancelled."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#stuck-workflow"
+
       - alert: TidemarkRouteBlocked
         expr: max by (cluster, route) (tidemark_route_blocked) == 1
         for: 5m

@@ -33,8 +33,8 @@ async function existingCluster(address: string): Promise<ExampleCluster> {
       await using cleaner = await connect(address)
       const { admin } = cleaner
       for (const { name } of await admin.routes.list()) if (name.startsWith(prefix)) await admin.routes.delete(name)
-      for (const { group } of await admin.groups.list()) if (group.startsWith(prefix)) await admin.groups.delete(group)
-      for (const { name } of await admin.listTopics()) if (name.startsWith(prefix)) await admin.deleteTopic(name)
+      for (const { group } of await admin.groups.list()) if (group.includes(prefix)) await admin.groups.delete(group)
+      for (const { name } of await admin.listTopics()) if (name.includes(prefix)) await admin.deleteTopic(name)
       const [node] = (await admin.describeCluster()).nodes
       await deleteSubjects(`${node?.host}:${node?.port}`, prefix)
     },

@@ -22,6 +22,7 @@ const SUBJECTS: readonly Subject[] = [
   },
   { file: 'groups.md', title: 'Consumer groups', pattern: /^client\/group\// },
   { file: 'offset-stores.md', title: 'Offset stores', pattern: /^client\/offset-stores\/|:OffsetStore$/ },
+  { file: 'workflows.md', title: 'Workflows', pattern: /^(client|protocol)\/(workflows?|journals)\// },
   { file: 'queues.md', title: 'Queues and workers', pattern: /^(client\/queue|protocol\/jobs)\// },
   { file: 'transactions.md', title: 'Transactions', pattern: /^client\/transactions\// },
   { file: 'tables.md', title: 'Tables', pattern: /^client\/table\// },

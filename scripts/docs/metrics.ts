@@ -72,6 +72,9 @@ Each node reports its own AMQP and STOMP clients and temporary queues.`,
   mirrors: `## Mirrors
 
 Each node reports the mirrored partitions that it leads.`,
+  workflows: `## Workflows
+
+Each node reports the runs that it coordinates.`,
   routes: `## Routes
 
 Each node reports the partitions that it has copied since it started. The lag of a route is that of its [group](#consumer-groups).`,

@@ -36,7 +36,7 @@ export const ANOMALIES = {
   'reordered-copy': 'a route has changed the order of the records of a partition',
   'early-delivery': 'a delayed record or the run of a schedule arrives before it is due',
   'wrong-run': 'a schedule skips a run, or runs out of order or at a time that its cron expression does not match',
-  'changed-outcome': 'the reported outcome of a job changes',
+  'changed-outcome': 'the reported outcome of a job or a step changes',
   'wrong-outcome': 'the outcome of a job matches neither what a worker returned nor the result of its cancellation',
   'stale-table': 'a table misses its own write, or does not converge to its topic',
   'unmarked-redelivery': 'an AMQP message is delivered again without the redelivered flag',

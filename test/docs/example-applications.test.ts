@@ -18,6 +18,17 @@ const OUTPUTS: Readonly<Record<string, readonly (string | RegExp)[]>> = {
     'holiday.mp4 is ready: holiday-1.mp4 + holiday-2.mp4 + holiday-3.mp4',
     /^notes.txt: the job j~uploads~splitters~0~[\w-]+~2 has failed: notes.txt is not a video$/,
   ],
+  checkout: [
+    'a1: charged 30',
+    'a1: asked for a review',
+    'a1: approved by the shop, shipped with label a1',
+    'a2: charged 900',
+    'a2: refunded 900',
+    'run "a2" of workflow order has failed: not approved',
+    '  charge: completed',
+    '  approved: timed-out',
+    '  undo:charge: completed',
+  ],
   search: [
     'Published 5 reviews',
     'Search results for "read":',

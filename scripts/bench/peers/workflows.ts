@@ -7,7 +7,7 @@
  */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { POSTGRES_MISSING, startPostgres } from '../../../test/integration/offset-stores/postgres-server.ts'
+import { POSTGRES_MISSING, startPostgres } from '../../../test/support/postgres-server.ts'
 import { freePort } from '../../../test/support/node-process.ts'
 import { countOf, flagsOf, refuse } from '../../flags.ts'
 import { buildPackage, inDirectory, median, type Result, ratioResult } from '../harness.ts'

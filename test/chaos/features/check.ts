@@ -7,6 +7,7 @@ import { checkArchive } from './check-archive.ts'
 import { checkDelays, checkSchedule } from './check-delays.ts'
 import { checkResults } from './check-results.ts'
 import { checkRoutes } from './check-routes.ts'
+import { checkRuns } from './check-runs.ts'
 import { checkTable } from './check-table.ts'
 import type { Counts, WorkloadResult } from './counts.ts'
 import { entriesOf, type Workload, WORKLOADS } from './history.ts'
@@ -17,6 +18,7 @@ const CHECKS: Readonly<Record<Workload, (history: readonly Entry[]) => WorkloadR
   delays: checkDelays,
   schedule: checkSchedule,
   results: checkResults,
+  workflows: checkRuns,
   table: checkTable,
   acl: checkAcl,
   amqp: checkAmqp,

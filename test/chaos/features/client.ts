@@ -9,6 +9,7 @@ import { readArchive, writeTiered } from './archive-client.ts'
 import { sendDelayed, watchDelayed, watchSchedule } from './delay-client.ts'
 import { historyNameOf, type Workload } from './history.ts'
 import { pollOutcomes, solveJobs, submitJobs } from './result-client.ts'
+import { executeRuns, startRuns } from './run-client.ts'
 import { followTable, writeTable } from './table-client.ts'
 import { repeat, type WorkloadContext } from './workload.ts'
 
@@ -18,6 +19,7 @@ const WRITER: Workloads = {
   archive: [writeTiered],
   delays: [sendDelayed],
   results: [submitJobs, solveJobs],
+  workflows: [startRuns, executeRuns],
   table: [writeTable],
   amqp: [publishAmqp, consumeAmqp],
 }
@@ -26,6 +28,7 @@ const READER: Workloads = {
   delays: [watchDelayed],
   schedule: [watchSchedule],
   results: [solveJobs, pollOutcomes],
+  workflows: [executeRuns],
   table: [followTable],
   acl: [requestForbidden],
   amqp: [consumeAmqp],

@@ -4,6 +4,7 @@ import { HistoryFile, type Happened, type Seen } from '../history.ts'
 import { until, withRetries, type World } from '../world.ts'
 import { historyNameOf, type RouteCopy, type RouteInput, type Workload } from './history.ts'
 import { outcomeOf } from './result-client.ts'
+import { flowOf } from './run-client.ts'
 import {
   AMQP_QUEUE,
   DELAYED_TOPIC,
@@ -12,6 +13,7 @@ import {
   ROUTES,
   SCHEDULE,
   SCHEDULE_TOPIC,
+  SHIPPED_TOPIC,
   TABLE_END_KEYS,
   TABLE_TOPIC,
   TIERED_TOPIC,
@@ -32,6 +34,7 @@ export async function finishFeatures(world: World, sourcesEnded: Promise<unknown
     recordFinal(world, 'delays', () => drain.delays()),
     recordFinal(world, 'schedule', () => drain.schedule()),
     recordFinal(world, 'results', () => drain.results()),
+    recordFinal(world, 'workflows', () => drain.runs()),
     recordFinal(world, 'table', () => drain.table()),
     recordFinal(world, 'amqp', () => drain.amqp()),
   ])
@@ -76,11 +79,7 @@ class Drain {
     const entries: Happened[] = []
     for (const { name, from, to, keyPrefix } of ROUTES) {
       await this.#waitUntil(`route ${name} has no lag`, async () => (await this.#world.admin.admin.routes.describe(name)).lag === 0)
-      await this.#waitUntil(`${to} has no open transaction`, async () =>
-        (await this.#world.admin.admin.offsets(to)).every(
-          ({ highWatermark, lastStableOffset = highWatermark }) => lastStableOffset === highWatermark,
-        ),
-      )
+      await this.#waitUntilStable(to)
       const inputs = await this.#read(
         from,
         (message): RouteInput => [
@@ -125,6 +124,24 @@ class Drain {
     return entries
   }
 
+  async runs(): Promise<Happened[]> {
+    const flow = flowOf(this.#world.admin)
+    await this.#waitUntil(
+      'all runs have finished',
+      async () => (await flow.list({ state: ['waiting', 'running', 'suspended'] }).next()).done === true,
+    )
+    await this.#waitUntilStable(SHIPPED_TOPIC)
+    const completed = await withRetries(() => Array.fromAsync(flow.list({ state: 'completed' })), this.#patienceMs)
+    const results = completed.map(
+      async ({ id }): Promise<Happened> => ({ op: 'run', type: 'completed', run: id, result: await flow.result(id) }),
+    )
+    const records = await this.#read(
+      SHIPPED_TOPIC,
+      (one): Happened => ({ op: 'run', type: 'announced', run: String(one.key), result: valueOf(one) }),
+    )
+    return [...(await Promise.all(results)), ...records]
+  }
+
   async table(): Promise<Happened[]> {
     const ends = TABLE_END_KEYS.map((key, partition) => ({ key, partition, value: 'end' }))
     await this.#world.admin.producer().send(TABLE_TOPIC, ends)
@@ -138,6 +155,14 @@ class Drain {
     const records = await this.#read(AMQP_QUEUE, (one) => [valueOf(one), one.headers.get('x-first-death-reason') !== undefined] as const)
     const valuesOf = (wanted: boolean): string[] => records.flatMap(([value, isDeadLetter]) => (isDeadLetter === wanted ? value : []))
     return [{ op: 'enqueued', messages: valuesOf(false), deadLetters: valuesOf(true) }]
+  }
+
+  #waitUntilStable(topic: string): Promise<void> {
+    return this.#waitUntil(`${topic} has no open transaction`, async () =>
+      (await this.#world.admin.admin.offsets(topic)).every(
+        ({ highWatermark, lastStableOffset = highWatermark }) => lastStableOffset === highWatermark,
+      ),
+    )
   }
 
   #waitUntilDelivered(topic: string): Promise<void> {

@@ -4,7 +4,7 @@
  */
 import type { At, Entry } from '../history.ts'
 
-export const WORKLOADS = ['archive', 'routes', 'delays', 'schedule', 'results', 'table', 'acl', 'amqp'] as const
+export const WORKLOADS = ['archive', 'routes', 'delays', 'schedule', 'results', 'workflows', 'table', 'acl', 'amqp'] as const
 export type Workload = (typeof WORKLOADS)[number]
 
 /** A committed record of a route's source. `origin` has the format of the `tidemark-route-origin` header. */
@@ -33,6 +33,8 @@ export type FeatureEvent =
   | { readonly op: 'handled'; readonly at: At; readonly state: 'completed' | 'failed'; readonly result: string }
   /** A job was reported as finished, or in any state by the final read. `result` is the reason if the job has failed. */
   | { readonly op: 'outcome'; readonly at: At; readonly state: string; readonly result: string }
+  /** A workflow run was started, has passed the result of its first step to the second, or was found by the final read with this result. */
+  | { readonly op: 'run'; readonly type: 'started' | 'replayed' | 'completed' | 'announced'; readonly run: string; readonly result: string }
   /** A table write starts. A null value deletes the key. The writes of one key are sequential. */
   | { readonly op: 'table-write'; readonly type: 'invoke'; readonly key: string; readonly value: string | null }
   /** The write has resolved, and `get` then returned `read`. */

@@ -65,6 +65,9 @@ const outcome = (state: string, result = ''): Happened => ({ op: 'outcome', at: 
 const job = (...parts: readonly (Happened | Happened[])[]): (() => Writing) =>
   historyOf('results', { op: 'submitted', at: [0, 0] }, handled('x'), handled('y'), ...parts)
 
+const run = (...parts: readonly (readonly ['replayed' | 'completed' | 'announced', string])[]): (() => Writing) =>
+  historyOf('workflows', ...[['started', ''] as const, ...parts].map(([type, result]): Happened => ({ op: 'run', type, run: 'r', result })))
+
 const write = (value: string | null, read = value): Happened[] => [
   { op: 'table-write', type: 'invoke', key: 'k', value },
   { op: 'table-write', type: 'ok', key: 'k', read },
@@ -103,6 +106,7 @@ export const VALID_FEATURES: Readonly<Record<string, () => Writing>> = {
   'a late run that replaces the missed ones': historyOf('schedule', arrival('2000', 9000), final('2000', '10000')),
   'the result of either worker': job(cancel('0@0', false), outcome('completed', 'y'), outcome('completed', 'y')),
   'a cancelled job': job(cancel('0@0'), outcome('cancelled')),
+  'a run that is replayed': run(['replayed', 'x'], ['replayed', 'x'], ['completed', 'x'], ['announced', 'x']),
   'a table that has converged': historyOf('table', write('a'), write(null), write('b'), contents('log', 'b'), contents('table', 'b')),
   'a table write that takes effect late': historyOf('table', write('a').slice(0, 1), write('b'), contents('log', 'a')),
   'an AMQP message that is dead-lettered twice': amqp([consumed('reject'), consumed('reject', true)], undefined, ['c:2', 'c:2']),
@@ -120,6 +124,7 @@ export const ANOMALOUS_FEATURES = {
   'wrong-copy': [route(A, ['t/0/2', 'b', 0], C), route(A, ['t/0/3', 'changed', 0])],
   'reordered-copy': [route(C, A)],
   duplicate: [
+    run(['completed', 'x'], ['announced', 'x'], ['announced', 'x']),
     amqp([consumed('ack')], ['c:1', 'c:2', 'c:2']),
     route(A, C, C),
     delays(final('a', 'b', 'b')),
@@ -127,6 +132,7 @@ export const ANOMALOUS_FEATURES = {
   ],
   'aborted-read': [route(A, ['t/0/1', 'aborted', 0], C), delays(cancel('a', true), final('a', 'b'))],
   'lost-write': [
+    run(['completed', 'x']),
     amqp([consumed('ack')], ['c:1']),
     delays(final('a')),
     delays(cancel('b', false), final('a')),
@@ -139,7 +145,11 @@ export const ANOMALOUS_FEATURES = {
     historyOf('schedule', final('4000', '2000')),
     historyOf('schedule', final('3000')),
   ],
-  'changed-outcome': [job(outcome('completed', 'x'), outcome('completed', 'y')), job(outcome('completed', 'x'), outcome('running'))],
+  'changed-outcome': [
+    run(['replayed', 'y'], ['completed', 'x'], ['announced', 'x']),
+    job(outcome('completed', 'x'), outcome('completed', 'y')),
+    job(outcome('completed', 'x'), outcome('running')),
+  ],
   'wrong-outcome': [
     job(handled('z', 1), outcome('completed', 'z')),
     job(outcome('failed', 'x')),
@@ -148,7 +158,7 @@ export const ANOMALOUS_FEATURES = {
     job(cancel('0@0', false), outcome('cancelled')),
     job(cancel('0@0', true), outcome('completed', 'x')),
   ],
-  'lost-job': [job(), amqp([consumed('requeue')]), amqp([consumed('reject')])],
+  'lost-job': [run(['replayed', 'x']), job(), amqp([consumed('requeue')]), amqp([consumed('reject')])],
   'unmarked-redelivery': [amqp([consumed('requeue'), consumed('ack')])],
   'stale-table': [
     historyOf('table', write('a'), write('b', 'a')),

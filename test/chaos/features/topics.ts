@@ -15,6 +15,9 @@ export const SCHEDULE_PERIOD_MS = 2000
 export const JOBS_TOPIC = 'chaos-jobs'
 export const JOBS_QUEUE = { group: 'solvers', results: 'string' } as const
 
+/** Each workflow run writes one record to it. */
+export const SHIPPED_TOPIC = 'chaos-shipped'
+
 /** The name of a durable AMQP queue, of its topic, and of the exchange that routes to it. */
 export const AMQP_QUEUE = 'chaos-amqp'
 
@@ -35,6 +38,7 @@ const TOPICS: readonly (readonly [name: string, partitions: number, configs: Rea
   [DELAYED_TOPIC, 2, {}],
   [SCHEDULE_TOPIC, 1, {}],
   [JOBS_TOPIC, 2, {}],
+  [SHIPPED_TOPIC, 2, {}],
   [AMQP_QUEUE, 1, { 'retention.hold.unfinished': 'true', 'jobs.lease.expiry': 'count' }],
   [
     TABLE_TOPIC,

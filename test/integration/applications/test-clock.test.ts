@@ -4,7 +4,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, it, onTestFinished } from 'vitest'
-import { connect } from '../../../client/index.ts'
+import { connect, json, workflow } from '../../../client/index.ts'
 import { type StartTidemarkOptions, startTidemark } from '../../../testing/index.ts'
 
 const HOUR_MS = 3_600_000
@@ -32,6 +32,31 @@ it.for(['memory', 'disk'] as const)('delivers delayed records when they are due,
   expect(await values()).toEqual(['a'])
   await Promise.all([node.advanceTime('15d'), node.advanceTime('15d')])
   expect(await values()).toEqual(['a', 'b', 'c'])
+})
+
+it('runs a month-long workflow with daily steps, a backoff, a timeout, a job and a child', async () => {
+  const { node, tm, queue } = await start()
+  const flow = tm.workflow(workflow('trial', { input: json<boolean>(), events: { paid: json() } }))
+  const days: number[] = []
+  void queue.work(() => {})
+  void flow.work(
+    async (isChild, run) => {
+      if (isChild) return run.sleep('grace', '2d')
+      for (let day = 0; day < 20; day++) await run.sleep(`day ${day}`, '1d').then(() => run.step(`mail ${day}`, () => days.push(day)))
+      await run.step('bill', ({ attempt }) => attempt > 1 || Promise.reject(new Error('busy')), { retry: { backoff: '30m' } })
+      await run.call('job', queue, 'remind')
+      await run.call('child', flow, true)
+      return (await run.waitFor('paid', { timeout: '7d' })).timedOut
+    },
+    { onError() {} },
+  )
+  const id = await flow.start(false)
+  await node.advanceTime('10d')
+  expect(days).toHaveLength(10)
+  await node.advanceTime('19d')
+  expect(await flow.status(id)).toMatchObject({ state: 'suspended', waitingFor: [{ name: 'paid' }] })
+  await node.advanceTime('1d')
+  expect(await flow.status(id)).toMatchObject({ state: 'completed', result: true })
 })
 
 it('runs a schedule at every occurrence in 30 days, in order', async () => {

@@ -33,7 +33,9 @@ const READ_ONLY = words(`
   DescribeUserScramCredentials, DescribeQuorum, DescribeCluster, ConsumerGroupDescribe, ShareGroupDescribe, DescribeShareGroupOffsets,
   DescribeProducers, DescribeTransactions, ListTransactions, Routes/ListRoutes, Jobs/DescribeJobs, GET /queues/{topic}/status,
   GET /queues/{topic}/result, Archive/DescribeArchive, Archive/ListArchive, Archive/VerifyArchive,
-  Mirrors/ListMirrors, Mirrors/VerifyMirror, Amqp/ListAmqp`)
+  Mirrors/ListMirrors, Mirrors/VerifyMirror, Amqp/ListAmqp, JobOutput/ReadJobOutput, GET /queues/{topic}/output,
+  Workflows/DescribeRun, Workflows/DescribeWorkflows, Workflows/ListRuns, Workflows/ReadRuns, GET /workflows/{workflow}/history,
+  GET /workflows/{workflow}/output, GET /workflows/{workflow}/result, GET /workflows/{workflow}/runs, GET /workflows/{workflow}/status`)
 
 /** Producing, consuming and working on queues are not administration. */
 const DATA_PLANE = words(`
@@ -43,7 +45,9 @@ const DATA_PLANE = words(`
   POST /queues/{topic}/add, POST /queues/{topic}/retry, POST /queues/{topic}/reject, POST /queues/{topic}/extend, POST /queues/{topic}/progress,
   Produce, InitProducerId, OffsetCommit, JoinGroup, Heartbeat, LeaveGroup, SyncGroup, ConsumerGroupHeartbeat, ShareGroupHeartbeat,
   ShareFetch, ShareAcknowledge, AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit, EndTxn,
-  Transactions/InitTransactions, Transactions/HeartbeatTransaction, Transactions/EndTransaction, POST /transactions`)
+  Transactions/InitTransactions, Transactions/HeartbeatTransaction, Transactions/EndTransaction, POST /transactions,
+  JobOutput/WriteJobOutput, Workflows/SendToRuns, Workflows/StartRecordRuns, Workflows/LeaseRuns, Workflows/AppendToRuns,
+  POST /workflows/{workflow}/start, POST /workflows/{workflow}/signal`)
 
 /** These calls need replicas on several nodes, so they have their own test below. */
 const CLUSTER_CALLS = ['Cluster/Reassign', 'Cluster/ElectLeaders', 'ElectLeaders', 'Cluster/AlterQuorum']
@@ -53,6 +57,9 @@ const RESTORE_CALLS = ['Archive/CreateRestorePoint', 'Archive/RestoreTopic', 'Ar
 
 /** These calls need the version of a preview. `test/integration/previews.test.ts` checks their audit records. */
 const PREVIEWED_CALLS = ['DeleteTopic', 'AlterTopic', 'PurgeQueue', 'DeleteUser', 'DeleteAmqpResource'].map((name) => `Previews/${name}`)
+
+/** These calls need a run. `test/integration/workflows/access.test.ts` checks their audit records. */
+const RUN_CALLS = words('Workflows/CancelRun, Workflows/RetryRun, POST /workflows/{workflow}/cancel, POST /workflows/{workflow}/retry')
 
 /** These calls need a second cluster. `test/integration/mirrors/security.test.ts` checks their audit records. */
 const MIRROR_CALLS = ['Create', 'Update', 'Pause', 'Resume', 'Promote', 'Delete'].map((verb) => `Mirrors/${verb}Mirror`)
@@ -196,9 +203,9 @@ it('every gRPC call, HTTP route and Kafka request is read-only, part of the data
     ...ROUTES.map(({ method, path }) => `${method} ${path}`),
     ...APIS.map(({ name }) => name),
   ]
-  expect([...READ_ONLY, ...DATA_PLANE, ...CLUSTER_CALLS, ...RESTORE_CALLS, ...MIRROR_CALLS, ...PREVIEWED_CALLS, ...tested].sort()).toEqual(
-    calls.sort(),
-  )
+  expect(
+    [...READ_ONLY, ...DATA_PLANE, ...CLUSTER_CALLS, ...RESTORE_CALLS, ...MIRROR_CALLS, ...PREVIEWED_CALLS, ...RUN_CALLS, ...tested].sort(),
+  ).toEqual(calls.sort())
 })
 
 async function callGrpc(cluster: Deployment, node: TestNode, call: string, request: object): Promise<{ ok: boolean; text: string }> {

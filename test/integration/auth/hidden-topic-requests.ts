@@ -19,6 +19,8 @@ import * as schedules from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import * as schemas from '../../../protocol/gen/tidemark/v1/schemas.ts'
 import * as transactionAdmin from '../../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import * as transactions from '../../../protocol/gen/tidemark/v1/transactions.ts'
+import * as journals from '../../../protocol/gen/tidemark/v1/journals.ts'
+import * as workflows from '../../../protocol/gen/tidemark/v1/workflows.ts'
 import type { MessageType } from '../../../protocol/grpc/empty-message.ts'
 import { fromPartial } from '../../support/partial-messages.ts'
 import type { Method } from './auth-support.ts'
@@ -54,6 +56,8 @@ const CONTRACT: Readonly<Record<string, unknown>> = {
   ...schemas,
   ...transactionAdmin,
   ...transactions,
+  ...journals,
+  ...workflows,
 }
 
 /** Returns the definition of a gRPC method and a request for `target`. `call` has the form `Log/Fetch`. */
@@ -62,9 +66,16 @@ export function grpcRequest(call: string, target: Target): [Method<object, unkno
   const method = Object.values(CONTRACT[`${service}Service`] as Record<string, Method<object, unknown>>).find(({ path }) =>
     path.endsWith(`.${call}`),
   )
-  const message = name.replace('Stream', '').replace(/^(RetryJob|RunJobNow)$/, 'RerunJob')
-  const type = CONTRACT[`${message}Request`] as MessageType<object>
-  return [method as Method<object, unknown>, fromPartial(type, grpcFields(name, target))]
+  return [method as Method<object, unknown>, fromPartial(requestTypeOf(name), grpcFields(name, target))]
+}
+
+const SHARED_REQUESTS: Readonly<Record<string, string>> = {
+  ...{ RetryJob: 'RerunJobRequest', RunJobNow: 'RerunJobRequest', CancelRun: 'ChangeRunRequest', RetryRun: 'ChangeRunRequest' },
+  ...{ StartRecordRuns: 'SendToRunsRequest', DescribeRun: 'RunName' },
+}
+
+export function requestTypeOf(method: string): MessageType<object> {
+  return CONTRACT[SHARED_REQUESTS[method] ?? `${method.replace('Stream', '')}Request`] as MessageType<object>
 }
 
 /**
@@ -87,6 +98,9 @@ function grpcFields(name: string, { topic, topicId, group, url }: Target): objec
     partitions: topic === undefined && topicId === undefined ? [] : [place],
     resources: [{ ...resource, resource }],
     worker: 'sweep',
+    workflow: topic,
+    cursors: [{ id: '0-0' }],
+    writes: [{ id: '0-0' }],
     maxJobs: 1,
     cron: '@yearly',
     schedule: { name: 'sweep', topic, cron: '@yearly', record: {} },
@@ -156,8 +170,10 @@ export function kafkaRequest(api: string, { topic, topicId = NO_ID, group }: Tar
 
 /** Builds the URL and the `fetch` options for an HTTP route. `path` is a path of the route table, with the placeholder `{topic}`. */
 export function httpRequest(method: string, path: string, { topic = 'orders', group }: Target): [string, RequestInit] {
-  const url = path.replace('{topic}', topic)
-  if (method === 'GET' && path.startsWith('/queues/')) return [`${url}?group=${group}&partition=0&offset=0`, {}]
+  const url = path.replace(/\{\w+\}/, topic)
+  // A stream would not end.
+  const from = path.endsWith('/output') ? '&from=end' : ''
+  if (method === 'GET' && path.startsWith('/queues/')) return [`${url}?group=${group}&partition=0&offset=0${from}`, {}]
   if (path.endsWith('/add')) return [url, { method, body: JSON.stringify({ group, value: 'sweep' }) }]
   if (/\/(cancel|retry-job|run-now)$/.test(path)) return [url, { method, body: JSON.stringify({ group, partition: 0, offset: 1e9 }) }]
   if (method === 'GET') return [url.startsWith('/console/') ? `${url}?${new URLSearchParams({ topic, group }).toString()}` : url, {}]

@@ -25,11 +25,12 @@ import * as schedules from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import * as schemas from '../../../protocol/gen/tidemark/v1/schemas.ts'
 import * as transactionAdmin from '../../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import * as transactions from '../../../protocol/gen/tidemark/v1/transactions.ts'
+import * as workflows from '../../../protocol/gen/tidemark/v1/workflows.ts'
 import { ApiDescriptors } from '../../../protocol/grpc/api-descriptors.ts'
-import type { MessageType } from '../../../protocol/grpc/empty-message.ts'
 import { fromPartial } from '../../support/partial-messages.ts'
 import { nodes, type TestNode } from '../cluster-support.ts'
 import { retried } from '../transactions/support.ts'
+import { requestTypeOf } from './hidden-topic-requests.ts'
 import { AS_ADMIN, guardedNodes, type Method, PlainClient, rule, showing, tokenOf } from './auth-support.ts'
 
 const PREFIX = 'tidemark.v1.'
@@ -45,6 +46,7 @@ const FOR_NODES = [
   'Replica',
   'RouteCoordinator',
   'TransactionCoordinator',
+  'WorkflowCoordinator',
 ]
 
 it('S06 every gRPC call, Kafka API and HTTP route declares its required permissions', () => {
@@ -76,6 +78,8 @@ const SERVICES: Readonly<Record<string, object>> = {
   Access: access.AccessService,
   Transactions: transactions.TransactionsService,
   TransactionAdmin: transactionAdmin.TransactionAdminService,
+  Workflows: workflows.WorkflowsService,
+  JobOutput: workflows.JobOutputService,
 }
 
 function callsOf(service: string): string[] {
@@ -97,6 +101,11 @@ const partition = (topic: string) => ({ topic, partition: 0 })
 const yearly = (topic: string) => ({ name: topic, topic, cron: '@yearly', record: {} })
 /** No records are written to this webhook's topic, so its URL is never called. */
 const subscription = (topic: string, name: string) => ({ name, topic, url: 'https://localhost/' })
+const run = (topic: string) => {
+  const runs = [{ id: 'a', start: {} }]
+  return { workflow: topic.replace('workflow.', ''), id: 'a', nodeId: -1, messages: runs, cursors: runs, appends: runs }
+}
+const output = (topic: string, group: string) => ({ topic, group, writes: [{ id: '0-0' }], cursors: [{ id: '0-0' }] })
 const route = (topic: string, name: string) => ({ name, source: topic, target: `${topic}-copy` })
 const exchange = (name: string) => ({ resource: { kind: 'exchange', name } })
 const CALL_CASES: Readonly<Record<string, CallCase>> = {
@@ -180,6 +189,9 @@ const CALL_CASES: Readonly<Record<string, CallCase>> = {
   'Routes/PauseRoute': { request: (_, group) => ({ name: group }) },
   'Routes/ResumeRoute': { request: (_, group) => ({ name: group }) },
   'Routes/DeleteRoute': { request: (_, group) => ({ name: group }) },
+  ...Object.fromEntries(callsOf(`${PREFIX}Workflows`).map((call) => [call, { request: run }])),
+  'JobOutput/WriteJobOutput': { request: output },
+  'JobOutput/ReadJobOutput': { request: output },
   'Mirrors/CreateMirror': { request: () => ({}) },
   'Mirrors/UpdateMirror': { request: () => ({}) },
   'Mirrors/ListMirrors': { request: () => ({}) },
@@ -251,7 +263,7 @@ describe('S06 a call', () => {
   function ask(call: string, request: object, headers: Readonly<Record<string, string>>): Promise<never> {
     const [service, name] = call.split('/') as [string, string]
     const method = (SERVICES[service] as Record<string, Method<object, never>>)[`${name.charAt(0).toLowerCase()}${name.slice(1)}`]
-    return client.call(method as Method<object, never>, completed(call, request), headers)
+    return client.call(method as Method<object, never>, fromPartial(requestTypeOf(name), request), headers)
   }
 
   const asAdmin = (call: string, request: object): Promise<never> => ask(call, request, AS_ADMIN)
@@ -282,9 +294,11 @@ describe('S06 a call', () => {
     '%s is denied without a permission or with a wrong one, and allowed with the required ones',
     async (call, rights) => {
       const id = call.replace('/', '-')
-      const topic = `topic-${id}`
+      const isWorkflow = call.startsWith('Workflows/')
+      const topic = isWorkflow ? `workflow.${id}` : `topic-${id}`
       // The name of the group, or of the transactional id.
-      const group = call === 'TransactionAdmin/ListTransactions' ? `__tidemark-${await producerOf('part')}` : `group-${id}`
+      const group =
+        call === 'TransactionAdmin/ListTransactions' ? `__tidemark-${await producerOf('part')}` : isWorkflow ? topic : `group-${id}`
       if (call !== 'Cluster/CreateTopics') await asAdmin('Cluster/CreateTopics', { topics: [{ name: topic, partitions: 1 }] })
       if (call.startsWith('Schedules/')) await asAdmin('Schedules/CreateSchedule', { schedule: yearly(topic) })
       if (call.startsWith('Push/')) await asAdmin('Push/CreateSubscription', { subscription: subscription(topic, group) })
@@ -324,11 +338,12 @@ describe('S06 a call', () => {
   )
 
   it.each(ROUTES)('$method $path requires each of its permissions, and no others', async ({ method, path, permissions }) => {
-    const topic = `http-${method}-${path.split('/').at(-1)}`
-    const group = `group-${topic}`
+    const name = `http-${method}-${path.split('/').at(-1)}`
+    const isWorkflow = path.startsWith('/workflows/')
+    const [topic, group] = isWorkflow ? [`workflow.${name}`, `workflow.${name}`] : [name, `group-${name}`]
     await asAdmin('Cluster/CreateTopics', { topics: [{ name: topic, partitions: 1 }] })
     const post = (target: string, body: object | undefined, headers: Readonly<Record<string, string>>): Promise<Response> =>
-      fetch(`http://${node.address}${target.replace('{topic}', topic)}`, {
+      fetch(`http://${node.address}${target.replace('{topic}', topic).replace('{workflow}', name)}`, {
         method: body === undefined ? 'GET' : 'POST',
         headers: { ...headers, 'content-type': 'application/json' },
         body: body === undefined ? null : JSON.stringify(body),
@@ -337,7 +352,9 @@ describe('S06 a call', () => {
     const received = await post('/queues/{topic}/receive', { group, wait: '50s', lease: '10m' }, AS_ADMIN)
     const { receipt } = ((await received.json()) as { jobs: [{ receipt: string }] }).jobs[0]
     if (path.endsWith('result')) await post('/queues/{topic}/ack', { receipt, result: 'done' }, AS_ADMIN)
-    const query = path.startsWith('/queues/') && method === 'GET' ? `?group=${group}&partition=0&offset=0` : ''
+    if (isWorkflow) await post('/workflows/{workflow}/start', { id: 'a' }, AS_ADMIN)
+    const selection = isWorkflow ? '?id=a' : `?group=${group}&partition=0&offset=0`
+    const query = method === 'GET' && !/records|runs/.test(path) ? selection : ''
     const settlement = { receipt, ...(path.endsWith('extend') && { lease: '1m' }), ...(path.endsWith('progress') && { progress: 1 }) }
     const bodies: Record<string, object> = {
       records: { value: 1 },
@@ -348,48 +365,23 @@ describe('S06 a call', () => {
       cancel: { group, partition: 0, offset: 0 },
       transactions: { records: [{ topic, value: 1 }] },
     }
-    const body = bodies[path.split('/').at(-1) ?? ''] ?? settlement
+    const body = isWorkflow
+      ? { id: 'a', ...(path.endsWith('signal') && { event: 'go' }) }
+      : (bodies[path.split('/').at(-1) ?? ''] ?? settlement)
     const statusWith = async (granted: readonly RequiredPermission[]): Promise<number> => {
       const acls = granted.map(({ operation, type }) =>
         rule('part', { operation, resourceType: type, resourceName: type === 'topic' ? topic : group }),
       )
       await client.alterAccess(acls)
-      const { status } = await post(path + query, method === 'GET' ? undefined : body, showing('tmk_part'))
+      const { status, body: stream } = await post(path + query, method === 'GET' ? undefined : body, showing('tmk_part'))
+      await stream?.cancel()
       await client.alterAccess(acls.map((acl) => ({ ...acl, removed: true })))
       return status
     }
     for (const missing of permissions) expect(await statusWith(permissions.filter((one) => one !== missing))).toBe(403)
-    expect(await statusWith(permissions)).toBe(200)
+    expect(await statusWith(permissions)).toBe(isWorkflow && path.endsWith('result') ? 202 : 200)
   })
 })
-
-/** Fills in the default values of a partial request. */
-function completed(call: string, partial: object): object {
-  const name = `${call.split('/')[1]?.replace('Stream', '')}Request`.replace(/^(RetryJob|RunJobNow)/, 'RerunJob')
-  const modules = [
-    access,
-    amqp,
-    archive,
-    backlogs,
-    cluster,
-    groups,
-    jobs,
-    letters,
-    log,
-    previews,
-    push,
-    queues,
-    quotas,
-    mirrors,
-    routes,
-    schedules,
-    schemas,
-    transactionAdmin,
-    transactions,
-  ]
-  const type: MessageType<object> = Object.assign({}, ...modules)[name]
-  return fromPartial(type, partial)
-}
 
 function isRefused(response: object): boolean {
   return /"code":"[A-Z_]*AUTHORIZATION_FAILED"/.test(JSON.stringify(response))

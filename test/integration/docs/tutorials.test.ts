@@ -30,6 +30,24 @@ describe.skipIf(process.platform === 'win32')('the tutorials', () => {
     expect(await worker.stop()).toMatchObject({ code: 0 })
   })
 
+  it('run a workflow across a restart of its worker', async () => {
+    const tutorial = await Tutorial.open('installation.md', 'first-workflow.md')
+    await tutorial.start('dev')
+    await tutorial.run('cluster health')
+    for (const name of ['orders.ts', 'shop.ts']) tutorial.save(name)
+    const first = await tutorial.start('node shop.ts')
+    tutorial.save('buy.ts')
+    await tutorial.run('node buy.ts')
+    await expect.poll(() => first.output()).toContain('charged 30\ncharged 900\n')
+    expect(await tutorial.run('workflow list order')).toMatch(/\na1 +suspended/)
+    expect(await first.stop()).toMatchObject({ code: 0 })
+    const second = await tutorial.start('node shop.ts')
+    await tutorial.run('workflow signal')
+    await expect.poll(() => second.output()).toContain('refunded 900\n')
+    expect(await tutorial.run('workflow history')).toContain('undo:charge')
+    expect(await second.stop()).toMatchObject({ code: 0, stdout: 'shipped a1\nrefunded 900\n' })
+  })
+
   it('complete every job on three nodes although one is killed', async () => {
     const tutorial = await Tutorial.open('first-cluster.md')
     const dev = await tutorial.start('dev --nodes 3')

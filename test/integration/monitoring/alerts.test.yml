@@ -703,6 +703,47 @@ tests:
               summary: AMQP or STOMP consumers are waiting for memory.
               runbook_url: docs/operations/application-alerts.md#blocked-consumers
 
+  - name: one of two workflows is stuck
+    interval: 1m
+    input_series:
+      - series: 'tidemark_workflow_without_workers{cluster="a", instance="n1", workflow="order"}'
+        values: 1x9
+      - series: 'tidemark_workflow_without_workers{cluster="a", instance="n1", workflow="report"}'
+        values: 0x9
+      - series: 'tidemark_workflow_oldest_waiting_seconds{cluster="a", instance="n1", workflow="order"}'
+        values: 901x9
+      - series: 'tidemark_workflow_oldest_waiting_seconds{cluster="a", instance="n1", workflow="report"}'
+        values: 0x9
+      - series: 'tidemark_workflow_runs_unresolved{cluster="a", instance="n1", workflow="order"}'
+        values: 1x9
+      - series: 'tidemark_workflow_runs_unresolved{cluster="a", instance="n1", workflow="report"}'
+        values: 0x9
+    alert_rule_test:
+      - { alertname: TidemarkWorkflowWithoutWorkers, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkWorkflowWithoutWorkers
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, workflow: order }
+            exp_annotations:
+              summary: Workflow order has waiting runs, but no worker for their version.
+              runbook_url: docs/operations/application-alerts.md#stuck-workflow
+      - { alertname: TidemarkWorkflowBacklog, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkWorkflowBacklog
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, workflow: order }
+            exp_annotations:
+              summary: A run of workflow order has waited over 15 minutes for a worker.
+              runbook_url: docs/operations/application-alerts.md#stuck-workflow
+      - { alertname: TidemarkWorkflowRunsFailed, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkWorkflowRunsFailed
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, workflow: order }
+            exp_annotations:
+              summary: Workflow order has failed runs that must be retried or cancelled.
+              runbook_url: docs/operations/application-alerts.md#stuck-workflow
+
   - name: a route is blocked on one node
     interval: 1m
     input_series:

@@ -13,6 +13,7 @@ import { amqpAt } from '../amqp/amqp-support.ts'
 import { type SecuredProcesses, startSecuredProcesses } from '../secured-processes.ts'
 import { authority } from '../tls-support.ts'
 import { Receiver } from '../webhooks/push-support.ts'
+import { flowOf } from '../workflows/support.ts'
 import { ALERTS, DASHBOARDS, type Dashboard, read } from './monitoring-files.ts'
 import { OPEN_NODE } from '../topologies.ts'
 
@@ -30,6 +31,7 @@ async function useFeatures(tm: Tidemark, receiver: Receiver): Promise<void> {
   await tm.admin.push.create('hooks', { topic: 'orders', url: receiver.url })
   await tm.admin.routes.create('mirror', { from: 'orders', to: 'copies' })
   await tm.admin.routes.create('undecodable', { from: 'orders', to: 'copies', filter: 'value.city=Berlin' })
+  await flowOf(tm, 'order').start(null)
   const source = await OPEN_NODE.deploy()
   await source.createTopic('mirrored', { partitions: 1 })
   await tm.admin.mirrors.create('prod', { from: source.entry.address })

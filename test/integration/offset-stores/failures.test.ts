@@ -11,7 +11,7 @@ import { startTidemark } from '../../../testing/index.ts'
 import { ADMIN, authority, startSecuredCluster } from '../../support/secured-cluster.ts'
 import { appliedValues, CREATE_APPLIED, openDatabase } from './databases.ts'
 import type { MemberOptions } from './member.ts'
-import { POSTGRES_MISSING, type PostgresServer, startPostgres } from './postgres-server.ts'
+import { POSTGRES_MISSING, type PostgresServer, startPostgres } from '../../support/postgres-server.ts'
 
 interface Cluster extends Pick<MemberOptions, 'addresses' | 'security'> {
   readonly tm: Tidemark

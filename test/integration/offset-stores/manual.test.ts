@@ -7,7 +7,7 @@ import { pathToFileURL } from 'node:url'
 import { expect, it, onTestFinished } from 'vitest'
 import { startTidemark } from '../../../testing/index.ts'
 import { openDatabase } from './databases.ts'
-import { POSTGRES_MISSING, startPostgres } from './postgres-server.ts'
+import { POSTGRES_MISSING, startPostgres } from '../../support/postgres-server.ts'
 
 const root = join(import.meta.dirname, '../../..')
 const page = readFileSync(join(root, 'docs/streams/offsets-in-a-database.md'), 'utf8')

@@ -19,7 +19,7 @@ import {
 } from '../../../client/index.ts'
 import { startTidemark } from '../../../testing/index.ts'
 import { appliedValues, CREATE_APPLIED, type Database, loadPg, openDatabase, openPool } from './databases.ts'
-import { POSTGRES_MISSING, type PostgresServer, startPostgres } from './postgres-server.ts'
+import { POSTGRES_MISSING, type PostgresServer, startPostgres } from '../../support/postgres-server.ts'
 
 type Options = Partial<Omit<GroupConsumerOptions, 'delivery' | 'offsets'>> & { readonly offsets?: DatabaseOffsetStore }
 

@@ -14,7 +14,7 @@ import {
 import { startTidemark } from '../../../testing/index.ts'
 import { TcpProxy } from '../tcp-proxy.ts'
 import { openPool, type Pool } from './databases.ts'
-import { PGBOUNCER_MISSING, POSTGRES_MISSING, type PostgresServer, startPgBouncer, startPostgres } from './postgres-server.ts'
+import { PGBOUNCER_MISSING, POSTGRES_MISSING, type PostgresServer, startPgBouncer, startPostgres } from '../../support/postgres-server.ts'
 
 type Query = (text: string) => Promise<unknown>
 

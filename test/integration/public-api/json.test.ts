@@ -6,7 +6,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { inspect } from 'node:util'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { json, type Tidemark, topic } from '../../../client/index.ts'
+import { json, type Tidemark, topic, workflow } from '../../../client/index.ts'
 import { Bucket, untilArchived } from '../archive/archive-support.ts'
 import { OPEN_NODE, TOPOLOGIES } from '../topologies.ts'
 import { callsOf, openHandles } from './calls.ts'
@@ -176,6 +176,17 @@ async function useDeliveries({ admin }: Tidemark): Promise<void> {
   await Promise.all([push.delete('hook'), routes.delete('copy')])
 }
 
+async function useWorkflows(tm: Tidemark, { queue }: Handles, collect: Collect): Promise<void> {
+  const flow = tm.workflow(workflow('order'))
+  void flow.work((input, run) => run.step('a', () => [run.write(input), input]))
+  const id = await flow.start(2n ** 60n)
+  await flow.result(id)
+  collect([await flow.status(id), await flow.history(id), await Array.fromAsync(flow.list()), await Array.fromAsync(flow.output(id))])
+  const job = await queue.add('cancelled', { delay: '1h' })
+  await queue.cancel(job)
+  collect([await Array.fromAsync(queue.output(job)), await tm.admin.workflows.list()])
+}
+
 async function useMirrors({ admin: { mirrors } }: Tidemark): Promise<void> {
   const source = await OPEN_NODE.deploy()
   await source.createTopic('mirrored', { partitions: 1 })
@@ -206,6 +217,7 @@ it('every result, event and error of the public API works with JSON.stringify', 
   await useTransactions(tm)
   await useDeliveries(tm)
   await useMirrors(tm)
+  await useWorkflows(tm, handles, collect)
   await tm.admin.amqp.declare({ kind: 'queue', name: 'tasks', arguments: { 'x-max-length': 5n } })
   await tm.admin.amqp.list()
   await tm.admin.previews.deleteAmqp({ kind: 'queue', name: 'tasks' })

@@ -59,7 +59,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
 
   it('undoes nothing after a bug in the function, until the run is cancelled', async () => {
     const undone: string[] = []
-    const { flow } = deploy(shared().tm, 'bug', async (input, run) => {
+    const { flow } = deploy(shared().tm, 'bug', async (input: { missing: { field: 1 } }, run) => {
       await run.step('charge', () => {}, { undo: () => undone.push('charge') })
       return input.missing.field
     })

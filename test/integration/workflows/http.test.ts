@@ -13,7 +13,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
 
   it('starts, signals, describes, retries and cancels runs, and keeps the digits of numbers', async () => {
     let isRepaired = false
-    const { flow } = deploy(shared().tm, 'order', async (input, run) => {
+    const { flow } = deploy(shared().tm, 'order', async (input: { id: unknown }, run) => {
       const { value } = await run.waitFor('go')
       return run.step('ship', () => (isRepaired ? [input.id, value] : fail('no stock')))
     })

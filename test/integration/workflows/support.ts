@@ -6,7 +6,7 @@ export const EVENTS = { go: json<unknown>(), stop: json<unknown>() }
 
 export type AnyRun = Run<ReturnType<typeof json<unknown>>, typeof EVENTS>
 export type Flow = ReturnType<typeof flowOf>
-export type Work = (input: any, run: AnyRun) => unknown
+export type Work = (input: never, run: AnyRun) => unknown
 
 export function flowOf(tm: Tidemark, name: string, version = 1) {
   return tm.workflow(workflow(name, { events: EVENTS, version }))
@@ -18,7 +18,14 @@ export function deploy(tm: Tidemark, name: string, work: Work, { version, ...opt
   const errors: string[] = []
   const controller = new AbortController()
   const onError = (error: unknown): void => void errors.push(String(error))
-  const ended = flow.work(work, { concurrency: 10, retry: { attempts: 1 }, closeTimeout: 100, onError, ...options, signal: controller.signal })
+  const ended = flow.work(work as never, {
+    concurrency: 10,
+    retry: { attempts: 1 },
+    closeTimeout: 100,
+    onError,
+    ...options,
+    signal: controller.signal,
+  })
   const stop = (): Promise<void> => {
     controller.abort()
     return ended

@@ -10,6 +10,7 @@ import { JOBS, Jobs } from './jobs.ts'
 import { LEDGER, Model, TABLE } from './model.ts'
 import type { Step } from './plan.ts'
 import { DELAY_PREFIX, Queues } from './queues.ts'
+import { Runs, SHIPPED } from './runs.ts'
 import type { Site, World } from './site.ts'
 
 const COMPACTION = { 'cleanup.policy': 'compact', 'max.compaction.lag.ms': '1500' }
@@ -21,6 +22,7 @@ export class MixedDriver {
   readonly #auditor: Auditor
   readonly #chance: Chance
   readonly #jobs: Jobs | undefined
+  readonly #runs: Runs | undefined
   #primary: Site
   #standby: Site | undefined
   #queues: Queues | undefined
@@ -34,6 +36,7 @@ export class MixedDriver {
     this.#auditor = new Auditor(world, this.#model, verdict)
     this.#chance = streamOf(world.clock.seed, 'steps')
     this.#jobs = world.plan.hasJobs ? new Jobs(world, verdict) : undefined
+    this.#runs = world.plan.hasRuns ? new Runs(world, verdict) : undefined
   }
 
   async run(): Promise<void> {
@@ -46,10 +49,12 @@ export class MixedDriver {
       this.#auditor.topics.push(TABLE)
     }
     if (plan.hasJobs) await clock.run(admin.createTopic(JOBS, { partitions: 2 }))
+    if (plan.hasRuns) await clock.run(admin.createTopic(SHIPPED, { partitions: 1 }))
     await this.#startApplication()
     for (const step of plan.steps) {
       clock.trace.say('step', step)
       if (this.#jobs) for (let count = 0; count < 3; count++) this.#application.inBackground(this.#jobs.add())
+      if (this.#runs) this.#application.inBackground(this.#runs.add())
       await this.#steps[step]()
       await clock.advance(between(this.#chance, 0, pick(this.#chance, [20, 200, 1000])))
     }
@@ -90,6 +95,7 @@ export class MixedDriver {
   async #startApplication(keptMs = 0): Promise<void> {
     const [world, site] = [this.#world, this.#primary]
     this.#jobs?.start(site, keptMs)
+    this.#runs?.start(site, keptMs)
     if (this.#queues !== undefined) this.#queues.site = site
     else if (world.has('length limits') || world.has('expiry')) {
       const queues = (this.#queues = new Queues(world, site, this.#model, this.#verdict))
@@ -201,6 +207,7 @@ export class MixedDriver {
     await world.until('the operations of the clients end', () => application.pendingCount === 0)
     await this.#auditor.checkPrimary(primary)
     await this.#jobs?.audit()
+    await this.#runs?.audit()
     await this.#queues?.audit(world.has('full disks') && this.#chance() < 0.6)
     primary.repair()
     if (this.#standby !== undefined) await this.#auditor.checkStandby(this.#standby, primary)

@@ -63,6 +63,8 @@ export interface MixedPlan {
   readonly steps: readonly Step[]
   /** Whether jobs with custom ids are added between the steps. */
   readonly hasJobs?: boolean
+  /** Whether workflow runs are started between the steps. */
+  readonly hasRuns?: boolean
 }
 
 const STEP_COUNT = 30
@@ -78,6 +80,7 @@ export function mixedPlanOf(seed: number): MixedPlan {
     keepsDropped: chance() < 0.5,
     steps: stepsOf(chance, features),
     ...(seed % 10 === 2 && { hasJobs: true }),
+    ...(seed % 10 === 6 && { hasRuns: true }),
   }
 }
 

@@ -6,7 +6,7 @@ import { chownSync, existsSync, globSync, mkdtempSync, rmSync, writeFileSync } f
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { promisify } from 'node:util'
-import { freePort } from '../../support/node-process.ts'
+import { freePort } from './node-process.ts'
 
 export const POSTGRES_MISSING = 'PostgreSQL is not installed; run .ci/install-postgresql, or put initdb and postgres on the PATH'
 export const PGBOUNCER_MISSING = 'PgBouncer is not installed; run .ci/install-postgresql, or put pgbouncer on the PATH'
