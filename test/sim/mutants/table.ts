@@ -20,6 +20,7 @@ import { ROUTE_MUTANTS } from './route-table.ts'
 import { SCHEDULE_MUTANTS } from './schedule-table.ts'
 import { TRANSACTION_MUTANTS } from './transaction-table.ts'
 import { WEBHOOK_MUTANTS } from './webhook-table.ts'
+import { WORKFLOW_MUTANTS } from './workflow-table.ts'
 
 export const MUTANTS: readonly Mutant[] = [
   {
@@ -367,4 +368,5 @@ export const MUTANTS: readonly Mutant[] = [
   ...EXCHANGE_MUTANTS,
   ...JOB_MUTANTS,
   ...ARCHIVE_MUTANTS,
+  ...WORKFLOW_MUTANTS,
 ]

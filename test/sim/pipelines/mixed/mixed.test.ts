@@ -6,13 +6,15 @@ import { addCounts, type Counts } from '../verdict.ts'
 import { runMixed } from './run.ts'
 
 /** The first nine detect the mutants of `mutants/mixed-table.ts`. */
-const SEEDS = [83, 198, 264, 278, 395, 400, 241, 293, 281, 5, 7, 10, 11, 15, 21, 27, 45, 59, 35, 37, 44, 49, 56, 58, 2]
+const SEEDS = [83, 198, 264, 278, 395, 400, 241, 293, 281, 5, 7, 10, 11, 15, 21, 27, 45, 59, 35, 37, 44, 49, 56, 58, 2, 66]
 
 const COUNTS_MIN: Counts = {
   'records compared': 5000,
   'records compacted': 50,
   'ids compared': 20,
   'ids kept by a restore': 10,
+  'runs compared': 20,
+  'runs kept by a restore': 10,
   'library transactions': 80,
   'AMQP transactions': 250,
   'messages dropped at the limit': 150,
