@@ -756,7 +756,7 @@ export const ERRORS = {
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
     text: 'the job or run was rejected, or has exhausted its attempts',
-    help: 'See the message for the reason. A job moves to the dead-letter topic in the background, unless `jobs.overdue=drop` has dropped it.',
+    help: 'See the message for the reason. A workflow run has it in its history. A job moves to the dead-letter topic in the background, unless `jobs.overdue=drop` has dropped it.',
   },
   JOB_SUPERSEDED: {
     number: 1066,

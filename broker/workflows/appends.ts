@@ -73,7 +73,9 @@ export function append(run: Run, draft: JournalDraft, request: RunAppend, name: 
   else if (action?.$case === 'release') setLease(run, draft)
   else if (action?.$case === 'alone' && entries.length === 0)
     setLease(run, draft, { lease: lease.token, leaseMs: lease.leaseMs, sequence: lease.sequence, isAlone: true })
-  else if (action?.$case === 'continue' && !run.isCancelled) continueAs(run, draft, action.value, carried)
+  // An event that the entries give back is not in `carried`, so the worker has to ask again.
+  else if (action?.$case === 'continue' && !run.isCancelled && !entries.some(({ entry }) => entry?.$case === 'closed'))
+    continueAs(run, draft, action.value, carried)
 }
 
 /** A run that was cancelled must be undone, whatever its function has returned. */

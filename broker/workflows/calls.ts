@@ -1,12 +1,12 @@
 /** Ends the waits for calls. The node watches a job as it does a dependency, and a child run reports to its parent. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { RunEnded, WaitEnded, WaitOpened } from '../../protocol/gen/tidemark/v1/journals.ts'
-import type { ReportChildRequest } from '../../protocol/gen/tidemark/v1/workflow_coordinator.ts'
+import type { ReportChildRequest, ReportChildResponse } from '../../protocol/gen/tidemark/v1/workflow_coordinator.ts'
 import { parseJobId } from '../../protocol/jobs/job-ids.ts'
 import { missingResultError } from '../../protocol/jobs/job-states.ts'
 import { entryOf } from '../../protocol/journals/entries.ts'
 import { sleep } from '../../protocol/retry.ts'
-import { failureOf, missingRunResult, topicOfWorkflow, workflowOfTopic } from '../../protocol/workflows/runs.ts'
+import { endOf, failureOf, missingRunResult, topicOfWorkflow, workflowOfTopic } from '../../protocol/workflows/runs.ts'
 import type { JournalShard, JournalStore } from '../journals/journal-store.ts'
 import { outcomeIn } from '../journals/journal.ts'
 import { invalidRequest } from '../limits/request-checks.ts'
@@ -25,6 +25,8 @@ const RETRY_MS = 500
 
 /** The maximum number of reports that a node sends at a time. */
 const REPORTS_MAX = 1000
+
+const DELETED = endOf('failed', { error: failureOf('the topic of its workflow was deleted') })
 
 export class Calls {
   readonly #broker: CallsDeps
@@ -62,9 +64,9 @@ export class Calls {
     this.#jobs.add(job, listener)
   }
 
-  /** Sends the outcome of a finished run to its parent, unless that is in progress. */
-  report(shard: JournalShard<Run>, run: Run): void {
-    if (!run.isUnreported || this.#reporting.has(run) || this.#reporting.size >= REPORTS_MAX) return
+  /** Sends the outcome of a run to its parent, unless that is in progress. A run of a deleted workflow fails if it has none. */
+  report(shard: JournalShard<Run>, run: Run, isDue = run.isUnreported): void {
+    if (!isDue || this.#reporting.has(run) || this.#reporting.size >= REPORTS_MAX) return
     this.#reporting.add(run)
     const sent = this.#send(shard, run)
     this.#runs.monitor(shard, sent)
@@ -72,13 +74,13 @@ export class Calls {
   }
 
   /** Handles a report on the coordinator of the parent. */
-  async receive({ parent, child, outcome }: ReportChildRequest): Promise<void> {
+  async receive({ parent, child, outcome }: ReportChildRequest): Promise<ReportChildResponse> {
     if (parent === undefined || child === undefined || outcome === undefined) throw invalidRequest('the report is incomplete')
     const { view, catchUp } = this.#broker
     const name = topicOfWorkflow(parent.workflow)
     if (!view.image.topics.has(name)) await catchUp.requireSync()
-    const isOwn = (wait: WaitOpened): boolean =>
-      wait.name === parent.step && wait.child?.id === child.id && wait.child.workflow === child.workflow
+    // The id of a child has a random part, and a deleted workflow has no name.
+    const isOwn = (wait: WaitOpened): boolean => wait.name === parent.step && wait.child?.id === child.id
     // A deleted topic that can be restored is known only by its id.
     const places = [view.image.topics.get(name)?.topicId ?? '-', ...view.image.restorableTopics.keys()].map((topicId) =>
       this.#runs.locate({ name, topicId }, parent.id),
@@ -86,13 +88,14 @@ export class Calls {
     const waiting = places.find(({ shard, key }) => shard.entities.get(key)?.waits.some(isOwn))
     const { shard, key } = waiting ?? (places[0] as (typeof places)[number])
     if (waiting === undefined) await this.#staging.settle(shard, key)
-    await this.#runs.change(shard, key, (run, draft) => {
-      if (run.exists && run.waits.some(isOwn))
-        draft.append([waited({ name: parent.step, ...endOfCall(outcome.result, missingRunResult(child.workflow, child.id, outcome)) })])
+    return this.#runs.change(shard, key, (run, draft) => {
+      const own = run.exists ? run.waits.find(isOwn)?.child : undefined
+      if (own !== undefined)
+        draft.append([waited({ name: parent.step, ...endOfCall(outcome.result, missingRunResult(own.workflow, own.id, outcome)) })])
       else if (hasStagedStep(run)) throw openTransaction()
       // A deposed coordinator may lack the wait, and cannot commit this tombstone, which removes nothing.
       else draft.records.push({ kind: 'staged', key, producerId: -1, value: null })
-      return () => {}
+      return () => ({ isAwaited: own !== undefined })
     })
   }
 
@@ -118,22 +121,22 @@ export class Calls {
     const { view, router } = this.#broker
     const runs = this.#runs
     const { parent, ended, id, key } = run
-    const workflow = workflowOfTopic(view.image.topicNamesById.get(run.topicId) ?? '')
-    if (parent === undefined || ended === undefined || workflow === undefined)
-      throw new TidemarkError('BUSY', 'the topic of a child run is deleted')
-    const offset = run.offsetAt(ended.position)
+    const workflow = workflowOfTopic(view.image.topicNamesById.get(run.topicId) ?? '') ?? ''
+    if (parent === undefined) return
+    const offset = ended?.isHalted === false ? run.offsetAt(ended.position) : undefined
     // The change that has ended the run may still be in progress.
     await Promise.resolve()
     await shard.committed(key)
-    const request = { parent, child: { workflow, id }, outcome: outcomeIn(await runs.recordAt(shard, offset)) as RunEnded }
-    await router.callLeader(
+    const outcome = offset === undefined ? DELETED : (outcomeIn(await runs.recordAt(shard, offset)) as RunEnded)
+    const request = { parent, child: { workflow, id }, outcome }
+    const { isAwaited } = await router.callLeader(
       THIS_NODE,
       runs.targetOf(topicOfWorkflow(parent.workflow), parent.id),
       'WorkflowCoordinator/ReportChild',
       request,
     )
     await runs.change(shard, key, (current, draft) => {
-      if (current.exists && current.parent === parent) draft.append([entryOf('reported', true)])
+      if (current.exists && current.parent === parent) draft.append([entryOf('reported', isAwaited)])
       return () => {}
     })
   }

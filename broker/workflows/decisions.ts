@@ -84,8 +84,9 @@ export function expireLease(run: Run, draft: JournalDraft, isExcused: boolean): 
 }
 
 /** Returns whether the run is or will be cancelled. A failure at or after the position `length` is left as it is. */
-export function cancel(run: Run, draft: JournalDraft, length = Number.POSITIVE_INFINITY): boolean {
+export function cancel(run: Run, draft: JournalDraft, keepsUndo: boolean, length = Number.POSITIVE_INFINITY): boolean {
   const { ended, isCancelled } = run
+  if (keepsUndo && (isCancelled || ended?.state === 'undo-failed')) return isCancelled
   if (ended === undefined ? isCancelled : !run.canRetry || ended.position >= length) return isCancelled || ended?.state === 'cancelled'
   const hasCalls = run.waits.some(({ kind }) => kind === 'call')
   const isUndoDue = ended === undefined || (ended.isHalted && !isCancelled)

@@ -179,7 +179,7 @@ export class Run extends Journal {
         return this.#resume()
       case 'reported':
         this.parent = undefined
-        if (this.ended?.state === 'failed') this.ended = { ...this.ended, isKept: false }
+        if (value && this.ended?.state === 'failed') this.ended = { ...this.ended, isKept: false }
         return
       case 'chunk':
         return

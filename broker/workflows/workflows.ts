@@ -151,12 +151,18 @@ export class Workflows {
   #deleteExpired(shard: RunShard, topicId: string, runs: WorkflowRuns, nowMs: number): void {
     const { topics, topicNamesById } = this.#broker.view.image
     const retentionMs = topics.get(topicNamesById.get(topicId) ?? '')?.config.retentionMs ?? Number.POSITIVE_INFINITY
-    const isOrphaned = this.runs.isOrphaned(topicId)
+    if (this.runs.isOrphaned(topicId)) return this.#deleteOrphans(shard, runs)
     for (let count = 0; count < DELETIONS_PER_TICK; count++) {
-      const run = (isOrphaned ? runs.all : runs.finished).first()
-      if (run === undefined || !(isOrphaned || (!run.isUnreported && nowMs - run.changedMs >= retentionMs))) return
+      const run = runs.finished.first()
+      if (run === undefined || run.isUnreported || nowMs - run.changedMs < retentionMs) return
       this.runs.delete(shard, run)
       if (run.exists) return
     }
+  }
+
+  #deleteOrphans(shard: RunShard, runs: WorkflowRuns): void {
+    for (const run of runs.all.newestFrom(Number.POSITIVE_INFINITY).take(DELETIONS_PER_TICK).toArray())
+      if (run.parent === undefined) this.runs.delete(shard, run)
+      else this.calls.report(shard, run, true)
   }
 }

@@ -73,6 +73,8 @@ export class Execution {
   #handledFault: unknown
   /** The failures that the function has not asked for yet. */
   readonly #unobserved = new Map<Operation, StepFailed>()
+  /** The step whose failure the function got last before it ended, and those that have failed since. A retry runs them again. */
+  #unhandled: string[] = []
   #undo: { readonly graceTimer?: Timer; readonly isStarted?: boolean; readonly end?: RunEnded } | undefined
 
   /** `first` is the record with which the run's current generation begins. */
@@ -161,6 +163,10 @@ export class Execution {
     for (let next = this.#steps.next(); next !== undefined; next = this.#steps.next()) {
       const { operation, outcome } = next
       const { name, plan } = operation
+      if (plan.kind !== 'undo') {
+        if (this.#result === undefined) this.#unhandled = []
+        if (outcome.error !== undefined) this.#unhandled.push(name)
+      }
       if (outcome.error !== undefined) {
         const error = new StepFailed(name, outcome.error)
         if (!operation.isObserved) this.#unobserved.set(operation, error)
@@ -264,7 +270,8 @@ export class Execution {
     this.#handledFault = fault
     if (this.#undo?.end !== undefined) {
       const { state, isUndone } = this.#undo.end
-      return end(state === 'failed' && this.replay.isCancelled ? endOf('cancelled', { isUndone }) : this.#undo.end)
+      if (state !== 'failed') return end(this.#undo.end)
+      return end(this.replay.isCancelled ? endOf('cancelled', { isUndone }) : { ...this.#undo.end, unhandledSteps: this.#unhandled })
     }
     if (fault !== undefined && !this.#isFailing) return this.#halt(fault)
     if (this.#worker.isStopping() && !this.#isComplete()) return { $case: 'release', value: true }

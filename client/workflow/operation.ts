@@ -28,20 +28,18 @@ export interface Plan {
   readonly undo?: ((result: never, context: StepContext) => unknown) | undefined
 }
 
-/** Unlike with a plain promise, `await` calls `then`, which shows whether the function will see a failure. */
+/** Unlike with a plain promise, `await` calls `then`, which shows whether the function will see a failure. Its result belongs to the same step. */
 export class StepPromise<T> extends Promise<T> {
   operation: Operation | undefined
-
-  static override get [Symbol.species](): PromiseConstructor {
-    return Promise
-  }
 
   // oxlint-disable-next-line no-thenable
   override then<A = T, B = never>(
     ...handlers: [((value: T) => A | PromiseLike<A>) | null | undefined, (((reason: unknown) => B | PromiseLike<B>) | null)?]
   ): Promise<A | B> {
-    if (this.operation !== undefined) this.operation.isObserved = true
-    return super.then(...handlers)
+    const { operation } = this
+    if (operation !== undefined) operation.isObserved = true
+    if (typeof handlers[0] === 'function') operation?.onAwait?.()
+    return Object.assign(super.then(...handlers), { operation })
   }
 }
 
@@ -54,6 +52,8 @@ export class Operation {
   isObserved = false
   /** It has lost a race, so the run can complete without it. */
   isLoser = false
+  /** Is set once the step can no longer settle. */
+  onAwait: (() => void) | undefined
   /** The delivered value, if the step has an undo. */
   result: unknown
   resolve!: (value: unknown) => void

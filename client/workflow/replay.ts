@@ -11,7 +11,9 @@ import type {
 } from '../../protocol/gen/tidemark/v1/journals.ts'
 import { type Entry, type EntryValue, sizeOfEntry } from '../../protocol/journals/entries.ts'
 
+/** Precede the name of a step in that of its undo, and in that of the step that cancels a call. */
 export const UNDO_PREFIX = 'undo:'
+export const CANCEL_PREFIX = 'cancel:'
 
 /** The recorded end of a step. */
 export interface Outcome {
@@ -153,10 +155,10 @@ export class Replay {
 
   #foldRetry(step: string): void {
     this.failures.clear()
-    this.outcomes.delete(step)
+    for (const name of [step, ...(this.lastEnd?.unhandledSteps ?? [])]) this.outcomes.delete(name)
     if (this.lastEnd?.state !== 'failed' || this.lastEnd.isHalted) return
     // Only calls were cancelled, and they are made again.
-    for (const { name } of this.calls) this.outcomes.delete(UNDO_PREFIX + name)
+    for (const { name } of this.calls) this.outcomes.delete(CANCEL_PREFIX + name)
     this.calls = []
     this.undoing = undefined
   }

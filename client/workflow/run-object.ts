@@ -11,14 +11,15 @@ import { argumentError, checkFunction, isObject } from '../arguments.ts'
 import { encodeChunk } from '../journals/output-items.ts'
 import { checkKnown } from '../known-options.ts'
 import { JOB_CLIENTS } from '../queue/job-client.ts'
+import { Reject } from '../queue/reject.ts'
 import { workSettings } from '../queue/settings.ts'
 import type { CodecOption } from '../topic.ts'
 import type { Transaction } from '../transactions/types.ts'
 import type { Attempts } from './attempts.ts'
 import { checkCodec, checkVersion, JSON_CODEC, Values } from './definition.ts'
 import { MESSAGES, type Messages } from './messages.ts'
-import { never, type Plan, type RetryPolicy, StepPromise } from './operation.ts'
-import { type Outcome, UNDO_PREFIX } from './replay.ts'
+import { never, type Operation, type Plan, type RetryPolicy, StepPromise } from './operation.ts'
+import { CANCEL_PREFIX, type Outcome, UNDO_PREFIX } from './replay.ts'
 import type { Steps } from './steps.ts'
 import type { Run, StepContext, StepOptions, UndoOptions, WaitOptions, WorkflowWorkOptions } from './types.ts'
 
@@ -66,7 +67,8 @@ class RunMethods {
     const { steps } = this.#parts
     try {
       checkName(name, `${steps.runName}: the name of a step`, 'USAGE')
-      if (name.startsWith(UNDO_PREFIX)) throw new TidemarkError('USAGE', `its name begins with ${UNDO_PREFIX}, which is reserved`)
+      for (const prefix of [UNDO_PREFIX, CANCEL_PREFIX])
+        if (name.startsWith(prefix)) throw new TidemarkError('USAGE', `its name begins with ${prefix}, which is reserved`)
       this.#checkOutsideSteps()
       return steps.request(name, planOf()).promise as Promise<T>
     } catch (error) {
@@ -80,6 +82,7 @@ class RunMethods {
     checkKnown(options, { retry: true, timeout: true, undo: true, codec: true }, 'run.step')
     const { codec = JSON_CODEC, retry, timeout } = options
     checkCodec(codec, 'its result')
+    if (retry !== undefined && !isObject(retry)) throw argumentError('retry', retry, 'an object such as { attempts: 1 }')
     const values = new Values(messages.calls.client, codec, `${messages.calls.topic}.${name}`)
     const subject = `the result of step ${name} of ${steps.runName}`
     const { options: worker, policy } = this.#parts
@@ -95,6 +98,8 @@ class RunMethods {
   }
 
   sleep(time: Duration | Date): Plan {
+    if (!isDate(time) && (typeof time === 'string' ? /^\d{4}-/.test(time) : typeof time !== 'number'))
+      throw argumentError('its second argument', time, 'a duration or a Date; a step returns a date as text, so pass new Date(text)')
     if (isDate(time) && Number.isNaN(time.getTime())) throw new TidemarkError('USAGE', 'its date is invalid')
     const wait = isDate(time) ? { untilMs: Math.max(0, time.getTime()) } : { delayMs: waitMs(time, 'the duration') }
     return { kind: 'sleep', policy: this.#parts.policy, wait }
@@ -186,6 +191,8 @@ class RunMethods {
       this.#checkOutsideSteps()
       checkKnown(options, { version: true }, 'run.continueAs')
       const version = checkVersion(options.version ?? (messages.definition?.version as number))
+      // An event that the function has not received belongs to the next generation.
+      for (const operation of steps.all.values()) this.#abandon(operation)
       continueAs(async () => ({
         ...steps.replay.start,
         version,
@@ -200,9 +207,16 @@ class RunMethods {
   #lose({ operation }: StepPromise<unknown>): void {
     if (operation === undefined) return
     operation.isLoser = true
-    if (operation.plan.kind !== 'event' || operation.state === 'delivered' || operation.state === 'abandoned') return
+    const problem = 'it is awaited after it has lost a race; call waitFor again, with a new name'
+    if (this.#abandon(operation)) operation.onAwait = () => void this.#stop(new TidemarkError('USAGE', problem), operation.name)
+  }
+
+  /** Closes a wait for an event that is not delivered. Returns false for any other step. */
+  #abandon(operation: Operation): boolean {
+    if (operation.plan.kind !== 'event' || operation.state === 'delivered' || operation.state === 'abandoned') return false
     operation.state = 'abandoned'
     if (!this.#parts.steps.isUndoing) this.#parts.steps.close(operation.name)
+    return true
   }
 
   #checkOutsideSteps(): void {
@@ -217,12 +231,14 @@ class RunMethods {
     const named = message.includes(steps.runName) ? message : `${step === '' ? '' : `step ${step} of `}${steps.runName}: ${message}`
     const error = new TidemarkError(TidemarkError.is(caught) ? caught.code : 'USAGE', named)
     const outer = attempts.current
-    steps.stop({ error, step })
+    // A run that is being undone cannot stop, so its undo fails instead.
+    const isInUndo = outer?.isOver === false && outer.operation.plan.kind === 'undo'
+    if (!isInUndo) steps.stop({ error, step })
     if (outer?.isOver !== false) return never()
     // The run cannot stop until the outer step has returned.
-    const refusal = Promise.reject(error)
+    const refusal = Promise.reject(isInUndo ? new Reject(named) : error)
     refusal.catch(() => {})
-    outer.isVoid = true
+    outer.isVoid = !isInUndo
     return refusal
   }
 }
@@ -240,6 +256,8 @@ function waitMs(duration: Duration, name: string): number {
 
 function checkBranches(branches: unknown): void {
   const promises = isObject(branches) && !Array.isArray(branches) ? Object.values(branches) : []
+  if (promises.some((promise) => typeof promise === 'function'))
+    throw new TidemarkError('USAGE', 'one of its branches is a function; call it, and pass its promise')
   if (promises.length === 0 || !promises.every((promise) => isObject(promise) && typeof promise['then'] === 'function'))
     throw argumentError('its second argument', branches, 'an object with a promise for each branch')
   if (promises.some((promise) => promise instanceof StepPromise && promise.operation?.state === 'abandoned'))

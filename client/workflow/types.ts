@@ -97,7 +97,7 @@ export interface Run<Input extends CodecOption = CodecOption, Events extends Eve
   ): Promise<WaitResult<ReadBy<Events[Event]>> & { readonly timedOut: false }>
   /** Like the other form, but with a timeout. */
   waitFor<Event extends keyof Events & string>(event: Event, options: WaitOptions): Promise<WaitResult<ReadBy<Events[Event]>>>
-  /** Records which branch settles first, and settles like it. A losing `waitFor` consumes no event and never settles. Others continue. */
+  /** Records which branch settles first, and settles like it. A losing `waitFor` consumes no event, and must not be awaited later. */
   race<Branches extends Readonly<Record<string, PromiseLike<unknown>>>>(name: string, branches: Branches): Promise<RaceResult<Branches>>
   /** Starts a child run exactly once, and waits for its result. Rejects with `StepFailed` if it fails or is cancelled. */
   call<ChildInput extends CodecOption, Result extends CodecOption, ChildEvents extends EventCodecs>(

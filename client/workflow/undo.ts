@@ -1,12 +1,13 @@
 /** Undoes a run that has failed or was cancelled: cancels its calls, and runs the undo functions of its steps, newest first. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { JobState } from '../../protocol/gen/tidemark/v1/jobs.ts'
 import type { RunEnded, RunFailure, WaitOpened } from '../../protocol/gen/tidemark/v1/journals.ts'
 import { parseJobId } from '../../protocol/jobs/job-ids.ts'
 import { entryOf } from '../../protocol/journals/entries.ts'
 import { endOf, failureOf } from '../../protocol/workflows/runs.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import type { Operation, Plan, RetryPolicy } from './operation.ts'
-import { byOrder, type Outcome, UNDO_PREFIX } from './replay.ts'
+import type { Plan, RetryPolicy } from './operation.ts'
+import { byOrder, CANCEL_PREFIX, type Outcome, UNDO_PREFIX } from './replay.ts'
 import { recorded } from './step-failed.ts'
 import type { Steps } from './steps.ts'
 
@@ -22,25 +23,27 @@ export function missingUndos({ replay, all }: Steps): Outcome[] {
 /** Resolves with the end of the run, unless that is cancelled meanwhile. `cause` applies if undoing has not begun yet. */
 export async function undo(client: ClusterClient, steps: Steps, policy: RetryPolicy, cause: RunFailure): Promise<RunEnded> {
   const { replay } = steps
-  const missing = new Set(missingUndos(steps))
-  const hasUndo = ({ name, error }: Outcome): boolean =>
-    error === undefined && steps.all.get(name)?.state === 'delivered' && steps.all.get(name)?.plan.undo !== undefined
-  const completed = [...replay.outcomes.values()].filter((outcome) => missing.has(outcome) || hasUndo(outcome)).sort(byOrder)
+  const hasUndo = ({ name, error, hasUndo: hadUndo }: Outcome): boolean =>
+    error === undefined && (hadUndo || (steps.all.get(name)?.state === 'delivered' && steps.all.get(name)?.plan.undo !== undefined))
   const hasCalls = replay.waits.values().some(({ kind }) => kind === 'call')
-  if (replay.undoing === undefined && (completed.length > 0 || hasCalls)) steps.record(entryOf('undoing', cause))
+  if (replay.undoing === undefined && (hasCalls || replay.outcomes.values().some(hasUndo))) steps.record(entryOf('undoing', cause))
   const error = replay.undoing ?? cause
   const run = (name: string, plan: Pick<Plan, 'work' | 'policy'>): Promise<unknown> =>
-    steps.request(UNDO_PREFIX + name, { kind: 'undo', ...plan }).promise
+    steps.request(name, { kind: 'undo', ...plan }).promise
   try {
-    await Promise.all(replay.calls.map((call) => run(call.name, { policy, work: ({ signal }) => cancelCall(client, call, signal) })))
-    for (const outcome of completed.reverse()) {
+    await Promise.all(
+      replay.calls.map((call) => run(CANCEL_PREFIX + call.name, { policy, work: ({ signal }) => cancelCall(client, steps, call, signal) })),
+    )
+    const missing = new Set(missingUndos(steps))
+    for (const outcome of [...replay.outcomes.values()].filter(hasUndo).sort(byOrder).reverse()) {
       const { name } = outcome
       if (missing.has(outcome)) {
         const problem = `step ${name} was recorded with an undo, which the deployed code does not reach; restore it and retry, or cancel the run`
         return endOf('undo-failed', { error: failureOf(problem, { step: name }), isKept: true })
       }
-      const { plan, result } = steps.all.get(name) as Operation
-      await run(name, { policy: plan.policy, work: (context) => plan.undo?.(result as never, context) })
+      // The function need not reach a step whose undo has an outcome.
+      const { plan, result } = steps.all.get(name) ?? {}
+      await run(UNDO_PREFIX + name, { policy: plan?.policy ?? policy, work: (context) => plan?.undo?.(result as never, context) })
     }
   } catch (failed) {
     const own = recorded(failed)
@@ -50,17 +53,37 @@ export async function undo(client: ClusterClient, steps: Steps, policy: RetryPol
       isKept: true,
     })
   }
-  const isUndone = completed.length > 0
+  const isUndone = replay.outcomes.values().some(hasUndo)
   // A rejection is an expected outcome, which no operator has to resolve.
   return endOf('failed', { error, retryStep: error.step, isUndone, isKept: !isUndone && error.name !== 'Reject' })
 }
 
-async function cancelCall(client: ClusterClient, { job, child }: WaitOpened, signal: AbortSignal): Promise<void> {
-  const control = { signal, timeoutMs: Number.POSITIVE_INFINITY }
+/** A call that has completed meanwhile gets its outcome, so that it is undone, and a retry does not repeat it. */
+async function cancelCall(client: ClusterClient, steps: Steps, call: WaitOpened, signal: AbortSignal): Promise<void> {
+  const { name, hasUndo } = call
   try {
-    if (child !== undefined) await client.call('cancelRun', child, control)
-    else await client.call('cancelJob', { ...parseJobId(job), offset: 0, id: job }, control)
+    const completed = await cancelTarget(client, call, { signal, timeoutMs: Number.POSITIVE_INFINITY })
+    if (completed === undefined || steps.replay.outcomes.has(name)) return
+    const fields = { seen: steps.replay.position, attempt: 1, durationMs: 0, error: undefined, isRetried: false }
+    steps.record(entryOf('step', { ...fields, name, kind: 'call', hasUndo, value: completed.result ?? undefined }))
   } catch (error) {
     if (!GONE.includes(TidemarkError.from(error).code)) throw error
   }
+}
+
+/** Resolves with the outcome of the job or child if it has completed instead. */
+async function cancelTarget(
+  client: ClusterClient,
+  { job: id, child }: WaitOpened,
+  control: { readonly signal: AbortSignal; readonly timeoutMs: number },
+): Promise<{ readonly result?: Buffer | null | undefined } | undefined> {
+  if (child !== undefined) {
+    if ((await client.call('cancelRun', { ...child, keepsUndo: true }, control)).applied) return undefined
+    const { outcome } = await client.call('describeRun', child, control)
+    return outcome?.state === 'completed' ? outcome : undefined
+  }
+  const { job } = await client.call('cancelJob', { ...parseJobId(id), offset: 0, id }, control)
+  if (job?.state !== JobState.COMPLETED) return undefined
+  const request = { ...parseJobId(id), offsets: [], byId: { ids: [id as string] }, maxWaitMs: 0, finishedOnly: false }
+  return (await client.call('describeJobs', request, control)).jobs[0]
 }

@@ -169,7 +169,7 @@ export class WorkflowClient<Input extends CodecOption, Result extends CodecOptio
   /** The request names the state that it is based on, so that repeating it cannot affect a later failure. */
   async #change(call: 'cancelRun' | 'retryRun', id: string, options: Abortable): Promise<boolean> {
     const { length, canRetry } = await this.#describe(id, options, call.replace('Run', ''))
-    const { applied } = await change(this.#client, call, { workflow: this.definition.name, id, length }, options)
+    const { applied } = await change(this.#client, call, { workflow: this.definition.name, id, length, keepsUndo: false }, options)
     return applied || (call === 'retryRun' && canRetry)
   }
 

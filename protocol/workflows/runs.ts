@@ -62,7 +62,7 @@ export function failureOf(message: string, fields: Partial<RunFailure> = {}): Ru
 }
 
 export function endOf(state: RunState, fields: Partial<RunEnded> = {}): RunEnded {
-  return { state, error: undefined, retryStep: '', isUndone: false, isKept: false, isHalted: false, ...fields }
+  return { state, error: undefined, retryStep: '', isUndone: false, isKept: false, isHalted: false, unhandledSteps: [], ...fields }
 }
 
 /** The error for a run that has finished without a result. Undefined if it has completed. */

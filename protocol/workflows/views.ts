@@ -66,7 +66,7 @@ export interface RunDetails extends RunSummary {
 
 /** One item of a run's history: a step, or a request that the run has received. */
 export interface RunStep<Value = unknown> {
-  /** The name of the step or the event. That of an undo is `undo:` and the name of its step. */
+  /** The name of the step or the event. An undo has `undo:` before the name of its step, and the cancellation of a call `cancel:`. */
   readonly name: string
   /** `signal`, `cancel` and `retry` are requests. */
   readonly kind: 'step' | 'send' | 'call' | 'sleep' | 'event' | 'race' | 'undo' | 'signal' | 'cancel' | 'retry'

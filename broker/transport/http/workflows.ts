@@ -1,4 +1,5 @@
 /** The requests about the runs of a workflow. Values are JSON, and are passed on as source text, so that their numbers are not rounded. */
+import type { ChangeRunRequest } from '../../../protocol/gen/tidemark/v1/workflows.ts'
 import { JournalSelection, type RunEnded, type RunEvent, type RunStarted } from '../../../protocol/gen/tidemark/v1/journals.ts'
 import type { RunStatus } from '../../../protocol/gen/tidemark/v1/workflows.ts'
 import { fromErrorDetail } from '../../../protocol/grpc/error-wire.ts'
@@ -218,11 +219,9 @@ async function runs(exchange: Exchange, broker: Broker, context: RequestContext,
   replyJson(exchange, 200, { runs: page.runs.map(summaryOfRun), next: page.nextCursor || undefined })
 }
 
-function changeWith(
-  change: (context: RequestContext, broker: Broker, run: { workflow: string; id: string }) => Promise<object>,
-): Route['handle'] {
+function changeWith(change: (context: RequestContext, broker: Broker, run: ChangeRunRequest) => Promise<object>): Route['handle'] {
   return async (exchange, broker, context, workflow) =>
-    replyJson(exchange, 200, await change(context, broker, { workflow, id: idOf((await bodyOf(exchange, RUN)).id) }))
+    replyJson(exchange, 200, await change(context, broker, { workflow, id: idOf((await bodyOf(exchange, RUN)).id), keepsUndo: false }))
 }
 
 function idOf(id: unknown): string {

@@ -116,7 +116,7 @@ async function changeRun(
     await broker.workflows.staging.settle(shard, key)
     return call.store.change(shard, key, (run, draft) => {
       if (!run.exists) throw unknownRun(name)
-      const applied = method === 'Workflows/CancelRun' ? cancel(run, draft, length) : retry(run, draft, name, length)
+      const applied = method === 'Workflows/CancelRun' ? cancel(run, draft, request.keepsUndo, length) : retry(run, draft, name, length)
       return () => ({ applied })
     })
   })

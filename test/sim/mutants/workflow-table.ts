@@ -3,6 +3,7 @@ import type { Mutant } from './mutant.ts'
 
 const GENERATED = ['test/sim/pipelines/workflows/workflows.test.ts']
 const SCENARIOS = ['test/sim/scenarios/workflows.test.ts']
+const EDGES = ['test/sim/scenarios/workflow-edges.test.ts']
 const FAULTS = ['test/integration/workflows/faults.test.ts']
 const RUNS = ['test/integration/workflows/runs.test.ts']
 
@@ -54,7 +55,7 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
     file: 'client/workflow/execution.ts',
     find: 'if (steps.waiting().next().done)',
     replace: "if (steps.waiting().every(({ plan }) => plan.kind === 'call'))",
-    tests: RUNS,
+    tests: EDGES,
   },
   {
     id: 'WF07',
@@ -87,7 +88,7 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
     find: '        this.#removeWait(value.name)\n        if (value.event !== undefined) this.events = this.events.filter',
     replace:
       "        if (this.waits.every(({ kind }) => kind === 'backoff')) return this.#removeWait(value.name)\n        this.#removeWait(value.name)\n        if (value.event !== undefined) this.events = this.events.filter",
-    tests: RUNS,
+    tests: EDGES,
   },
   {
     id: 'WF11',

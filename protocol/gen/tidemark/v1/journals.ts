@@ -63,7 +63,7 @@ export interface JournalEntry {
     /** The run was retried. The value is the `retry_step` of its end. */
     { $case: "retried"; value: string }
     | //
-    /** The run's parent has its outcome. */
+    /** The run's parent was told its outcome. False if it no longer waited for it. */
     { $case: "reported"; value: boolean }
     | undefined;
 }
@@ -207,6 +207,8 @@ export interface RunEnded {
   isKept: boolean;
   /** The run has stopped at a fault in its code. Its waits stay open, and its parent keeps waiting. */
   isHalted: boolean;
+  /** Other failed steps that a retry runs again, because the function has not recovered from them. */
+  unhandledSteps: string[];
 }
 
 /** Where to read a journal. */
@@ -1537,6 +1539,7 @@ function createBaseRunEnded(): RunEnded {
     isUndone: false,
     isKept: false,
     isHalted: false,
+    unhandledSteps: [],
   };
 }
 
@@ -1562,6 +1565,9 @@ export const RunEnded: MessageFns<RunEnded> = {
     }
     if (message.isHalted !== false) {
       writer.uint32(56).bool(message.isHalted);
+    }
+    for (const v of message.unhandledSteps) {
+      writer.uint32(66).string(v!);
     }
     return writer;
   },
@@ -1633,6 +1639,14 @@ export const RunEnded: MessageFns<RunEnded> = {
             }
 
             message.isHalted = reader.bool();
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.unhandledSteps.push(reader.string());
             continue;
           }
         }

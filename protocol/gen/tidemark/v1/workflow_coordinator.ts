@@ -19,6 +19,8 @@ export interface ReportChildRequest {
 
 /** The parent has the outcome, or no longer waits for it. */
 export interface ReportChildResponse {
+  /** Whether the outcome has ended a wait. */
+  isAwaited: boolean;
 }
 
 function createBaseReportChildRequest(): ReportChildRequest {
@@ -90,11 +92,14 @@ export const ReportChildRequest: MessageFns<ReportChildRequest> = {
 };
 
 function createBaseReportChildResponse(): ReportChildResponse {
-  return {};
+  return { isAwaited: false };
 }
 
 export const ReportChildResponse: MessageFns<ReportChildResponse> = {
-  encode(_: ReportChildResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+  encode(message: ReportChildResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.isAwaited !== false) {
+      writer.uint32(8).bool(message.isAwaited);
+    }
     return writer;
   },
 
@@ -111,6 +116,14 @@ export const ReportChildResponse: MessageFns<ReportChildResponse> = {
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.isAwaited = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;

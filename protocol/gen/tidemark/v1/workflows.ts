@@ -151,7 +151,11 @@ export interface ChangeRunRequest {
   workflow: string;
   id: string;
   /** The `length` of the status on which the request is based. If the run has failed after that, nothing is changed. */
-  length?: number | undefined;
+  length?:
+    | number
+    | undefined;
+  /** For CancelRun: leave a run as it is if its undoing has failed. A parent sets it, because only a person may give up an undo. */
+  keepsUndo: boolean;
 }
 
 /** Whether the request applied. */
@@ -1212,7 +1216,7 @@ export const ReadRunsRequest: MessageFns<ReadRunsRequest> = {
 };
 
 function createBaseChangeRunRequest(): ChangeRunRequest {
-  return { workflow: "", id: "", length: undefined };
+  return { workflow: "", id: "", length: undefined, keepsUndo: false };
 }
 
 export const ChangeRunRequest: MessageFns<ChangeRunRequest> = {
@@ -1225,6 +1229,9 @@ export const ChangeRunRequest: MessageFns<ChangeRunRequest> = {
     }
     if (message.length !== undefined) {
       writer.uint32(24).uint64(message.length);
+    }
+    if (message.keepsUndo !== false) {
+      writer.uint32(32).bool(message.keepsUndo);
     }
     return writer;
   },
@@ -1264,6 +1271,14 @@ export const ChangeRunRequest: MessageFns<ChangeRunRequest> = {
             }
 
             message.length = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.keepsUndo = reader.bool();
             continue;
           }
         }
