@@ -2,6 +2,7 @@
 import type { MetadataImage, TopicMetadata } from '../../controller/metadata/image.ts'
 import type { StoredRoute } from '../../controller/metadata/routes.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
+import { isKeyCondition } from '../../protocol/records/filter.ts'
 
 type Image = Pick<MetadataImage, 'routes' | 'topics'>
 
@@ -27,11 +28,7 @@ export function twinsOf(image: Image, route: StoredRoute): StoredRoute[] {
  * second route between the same topics, each would delete the keys that the other has copied.
  */
 export function deletesUnmatchedKeys(image: Image, route: StoredRoute): boolean {
-  return (
-    route.filter.some((condition) => !condition.startsWith('key=')) &&
-    tablesOf(image, route) !== undefined &&
-    twinsOf(image, route).length === 0
-  )
+  return !route.filter.every(isKeyCondition) && tablesOf(image, route) !== undefined && twinsOf(image, route).length === 0
 }
 
 /** Why the target can have wrong values or keep deleted keys, now or later. Each text includes the remedy. */

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { Filter } from '../../protocol/records/filter.ts'
+import { Filter, isKeyCondition } from '../../protocol/records/filter.ts'
 import { parseSize } from '../../protocol/text/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import type { SchemaFilter } from '../record-filter.ts'
@@ -46,8 +46,8 @@ export class TableView<K, V, KeyWritten> {
     const maxBytes = parseSize(options.maxBytes ?? '256MiB', 'maxBytes')
     this.#newContents = () => new Contents(format.topic, maxBytes, random.bytes(4).readInt32LE())
     this.#ids = keys && new Set(keys.map((key: KeyWritten) => format.idOf(key)))
-    this.#keyFilter = new Filter(conditions.filter((condition) => condition.startsWith('key=')))
-    const contentFilter = new Filter(conditions.filter((condition) => !condition.startsWith('key=')))
+    this.#keyFilter = new Filter(conditions.filter(isKeyCondition))
+    const contentFilter = new Filter(conditions.filter((condition) => !isKeyCondition(condition)))
     this.#matchesContent = format.schemaFilter(contentFilter) ?? ((_, record) => contentFilter.matches(record))
     this.#contents = this.#target = this.#newContents()
   }

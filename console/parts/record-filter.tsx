@@ -4,7 +4,7 @@ import { count } from './format.ts'
 import { setQuery } from './route.ts'
 
 const HELP =
-  'key=…, header.NAME=…, value=… or value.FIELD=…, where * matches any text. Conditions on the same field are combined with OR, and different fields with AND.'
+  'key=…, header.NAME=…, value=… or value.FIELD=…, where * matches any text. To compare, use <, <=, > or >=. Conditions with = on the same field are combined with OR, and all others with AND.'
 
 interface RecordFilterProps {
   readonly conditions: readonly string[]

@@ -41,6 +41,7 @@ const FEATURES = {
   'key-turns': { level: 9, title: 'fair turns, or a rate limit or a pause per key' },
   priorities: { level: 9, title: 'the priority of a job' },
   'custom-ids': { level: 9, title: 'your own id for a job' },
+  comparisons: { level: 9, title: 'a stored filter with <, <=, > or >=' },
   journals: { level: 9, title: 'a workflow, or the output of a job' },
 } as const satisfies Record<string, FeatureRow>
 

@@ -2,7 +2,7 @@
  * Exact comparison of JSON numbers, without converting them to doubles or expanding their exponents.
  *
  * Libraries such as `big.js` are unsuitable: `big.js` stores the exponent as a double, so it finds `1e9007199254740993` equal to
- * `1e9007199254740992`. Webhook filters need only equality, not arithmetic.
+ * `1e9007199254740992`. Filters need only equality and order, not arithmetic.
  */
 
 const JSON_NUMBER = /^(-?)(0|[1-9]\d*)(?:\.(\d+))?(?:[eE]([+-]?)(\d+))?$/
@@ -24,4 +24,19 @@ export function canonicalDecimal(text: string, exponentDigitsMax: number): strin
   let end = digits.length
   while (digits[end - 1] === '0') end--
   return `${sign}${digits.slice(0, end)}e${BigInt(exponentSign + exponent) + BigInt(digits.length - end - fraction.length)}`
+}
+
+/** Negative if `a` is less than `b`, zero if they are equal, and otherwise positive. Both are results of `canonicalDecimal`. */
+export function compareDecimals(a: string, b: string): number {
+  const [left, right] = [partsOf(a), partsOf(b)]
+  if (a === b || left.sign !== right.sign) return left.sign - right.sign
+  const isSmaller = left.magnitude === right.magnitude ? left.digits < right.digits : left.magnitude < right.magnitude
+  return isSmaller ? -left.sign : left.sign
+}
+
+/** `magnitude` is the position of the first digit relative to the decimal point. */
+function partsOf(canonical: string): { readonly sign: number; readonly digits: string; readonly magnitude: bigint } {
+  const [significand = '', exponent = '0'] = canonical.split('e')
+  const digits = significand.replace('-', '')
+  return { sign: Math.sign(Number(significand.slice(0, 2))), digits, magnitude: BigInt(exponent) + BigInt(digits.length) }
 }

@@ -4,7 +4,7 @@ import { TidemarkError } from '../errors.ts'
 import { isArrayAt, isJson, isObjectAt, skipSpace } from '../json/json-check.ts'
 import { scalarsAt, valuesAt } from '../json/json-path.ts'
 import { quoteNumbers } from '../json/json-source.ts'
-import { canonicalDecimal } from '../json/decimal.ts'
+import { canonicalDecimal, compareDecimals } from '../json/decimal.ts'
 
 const CONDITIONS_MAX = 50
 const LENGTH_MAX = 1000
@@ -48,20 +48,37 @@ interface Condition {
   readonly isAlternative: boolean
 }
 
-/** The conditions on one field of a JSON value. At least one must match. */
-interface JsonTest {
-  readonly path: string
-  readonly conditions: readonly Condition[]
-  /** The operands as doubles. No other number can match, unless a pattern has a `*`; then this is undefined. */
-  readonly numbers: readonly number[] | undefined
+/** One comparison, or all `=` conditions on one field. A record must pass every test. */
+interface Test {
+  readonly field: string
+  /** Tests a key, a header or a whole value, which have no type. */
+  text(text: string): boolean
+  /** Tests a JSON string. */
+  string(text: string): boolean
+  /** Tests the source text of a JSON number or boolean. */
+  literal(source: string): boolean
+  /** Tests a JSON number that was rounded to a double. Undefined if only its source text can decide. */
+  rounded(value: number): boolean | undefined
+}
+
+/** Matches only text that 0.4.0 rejects. Text such as `value.a>b=c` remains an `=` condition on the field `a>b`. */
+const COMPARISON = /^([^<>=]*)([<>]=|[<>](?!.*=))(.*)$/s
+
+/** Whether a condition uses `<`, `<=`, `>` or `>=`. Nodes of 0.4.0 cannot parse such a filter. */
+export function hasComparison(conditions: readonly string[]): boolean {
+  return conditions.some((condition) => COMPARISON.test(condition))
+}
+
+export function isKeyCondition(condition: string): boolean {
+  return /^key[=<>]/.test(condition)
 }
 
 export class Filter {
   /** The conditions as they were given. */
   readonly conditions: readonly string[]
-  /** One test per field, for the key, the headers and the whole value. They run first, because they need no JSON parsing. */
+  /** The tests of the key, the headers and the whole value. They run first, because they need no JSON parsing. */
   readonly #textTests: ((record: Content) => boolean)[] = []
-  readonly #jsonTests: JsonTest[] = []
+  readonly #jsonTests: (readonly [path: string, test: Test])[] = []
 
   /**
    * Parses stored conditions. Throws `INVALID_REQUEST` if one is invalid or there are too many. Use `from` for user input: this constructor
@@ -71,9 +88,9 @@ export class Filter {
     if (conditions.length > CONDITIONS_MAX)
       throw invalidFilter(`the filter has ${conditions.length} conditions, at most ${CONDITIONS_MAX} are allowed`)
     this.conditions = conditions
-    for (const [field, group] of Map.groupBy(conditions.flatMap(parseCondition), (condition) => condition.field)) {
-      if (field.startsWith('value.')) this.#jsonTests.push(jsonTest(field, group))
-      else this.#textTests.push(textTest(field, group))
+    for (const test of parseTests(conditions)) {
+      if (test.field.startsWith('value.')) this.#jsonTests.push([test.field.slice('value.'.length), test])
+      else this.#textTests.push(textTest(test))
     }
   }
 
@@ -87,7 +104,8 @@ export class Filter {
       throw invalidFilter('filter must be a string such as "header.type=order.*", or an array of such strings')
     const filter = new Filter([...conditions])
     for (const text of filter.conditions) {
-      const mistake = MISTAKES.find(([pattern]) => pattern.test(text))
+      const asEquality = text.replace(COMPARISON, '$1=$3')
+      const mistake = MISTAKES.find(([pattern]) => pattern.test(asEquality))
       if (mistake !== undefined) throw invalidCondition(text, mistake[1])
     }
     return filter
@@ -120,26 +138,33 @@ export class Filter {
     const value = json === undefined ? withoutPrefix(record.value) : Buffer.from(json)
     if (!startsLikeContainer(value)) return 'text'
     const document = documentOf(value)
-    return document === undefined ? 'malformed' : this.#jsonTests.every((test) => document.matches(test))
+    return document === undefined ? 'malformed' : this.#jsonTests.every(([path, test]) => document.matches(path, test))
   }
 }
 
-const ONLY_OPERATOR = 'the only operator is =, without spaces around it'
+const OPERATORS = 'the operators are =, <, <=, > and >=, without spaces around them'
+const SECOND_CONDITION = 'it contains a second condition; pass each condition separately'
 
 /** Conditions that parse but almost certainly do not mean what their author intended, each with its explanation. */
 const MISTAKES: readonly (readonly [pattern: RegExp, problem: string])[] = [
-  [/^[^=]*=[=~]/, `${ONLY_OPERATOR}; to match text that starts with = or ~, put * before it`],
-  [/^[^=]*(?:[<>]|=[<>]=?-?[\d.]+$)/, ONLY_OPERATOR],
+  [/^[^=]*=[=~]/, `${OPERATORS}; to match text that starts with = or ~, put * before it`],
+  [/^[^=]*(?:[<>]|=[<>]=?-?[\d.]+$)/, OPERATORS],
   [/\s$/, 'it ends with white space; to match that, put * after it'],
-  [
-    /(?:\s(?:and|or)\s|&&|\|\||,)\s*(?:key|value)=|[\s&|,;](?:header|value)\.[^=\s]+=/i,
-    'it contains a second condition; pass each condition separately',
-  ],
+  [/(?:\s(?:and|or)\s|&&|\|\||,)\s*(?:key|value)=|[\s&|,;](?:header|value)\.[^=\s]+=/i, SECOND_CONDITION],
   [/^[^=]*\*/, 'a field name cannot contain *'],
   [/^(?:header\.\s|value(?:\.[^=]*)?(?:\.[.=\s]|\s\.))/, 'a field name is empty, or starts or ends with white space'],
   [/^value\.[^=]*\[\d*\]/, 'write value.items.0 for the first element of an array, or value.items for any element'],
   [/^value\.[^=]*=(["']).*\1$/s, 'write the text without quotes'],
   [/^[^=]*=\([^()]*\|[^()]*\)$/, 'write alternatives without parentheses, as in value.level=error|warn'],
+]
+
+/** Operands that a comparison cannot have, each with its explanation. */
+const INVALID_BOUNDS: typeof MISTAKES = [
+  [/^[<>=~]/, OPERATORS],
+  [/[<>]/, SECOND_CONDITION],
+  [/^$|[*|]/, 'expected one number or text after the operator, without * or |'],
+  [/^(?:\+[\d.]+|-?\.\d+|-?\d+\.)$/, 'write a number as in JSON, such as 5 or -0.5'],
+  [/^(["']).*\1$/s, 'write the text without quotes'],
 ]
 
 function invalidFilter(problem: string): TidemarkError {
@@ -150,15 +175,31 @@ function invalidCondition(text: string, problem: string): TidemarkError {
   return invalidFilter(`invalid filter condition ${JSON.stringify(text)}: ${problem}`)
 }
 
-function parseCondition(text: string): Condition[] {
-  const separator = text.indexOf('=')
-  const field = text.slice(0, separator)
-  const operand = text.slice(separator + 1)
+function parseTests(texts: readonly string[]): Test[] {
+  const parsed = texts.map(parseCondition)
+  const equalities = parsed
+    .filter(({ operator }) => operator === '=')
+    .flatMap(({ field, operand }) => [
+      conditionOf(field, operand, false),
+      ...alternativesOf(operand).map((alternative) => conditionOf(field, alternative, true)),
+    ])
+  return [
+    ...[...Map.groupBy(equalities, ({ field }) => field)].map(([field, group]) => equalityTest(field, group)),
+    ...parsed.filter(({ operator }) => operator !== '=').map(comparisonTest),
+  ]
+}
+
+type ParsedCondition = Readonly<Record<'field' | 'operator' | 'operand', string>>
+
+function parseCondition(text: string): ParsedCondition {
   if (text.length > LENGTH_MAX) throw invalidFilter(`a filter condition has ${text.length} characters, at most ${LENGTH_MAX} are allowed`)
-  if (separator < 0 || !/^(key|value|header\..+|value\..+)$/s.test(field))
+  const [, field = '', operator = '', operand = ''] = COMPARISON.exec(text) ?? /^([^=]*)(=)(.*)$/s.exec(text) ?? []
+  if (!/^(key|value|header\..+|value\..+)$/s.test(field))
     throw invalidCondition(text, 'expected header.NAME=…, key=…, value=… or value.FIELD=…, where * matches any text')
-  if (/[\s!<>~]$/.test(field) || /^\s/.test(operand)) throw invalidCondition(text, ONLY_OPERATOR)
-  return [conditionOf(field, operand, false), ...alternativesOf(operand).map((alternative) => conditionOf(field, alternative, true))]
+  if (/[\s!<>~]$/.test(field) || /^\s/.test(operand)) throw invalidCondition(text, OPERATORS)
+  const problem = operator === '=' ? undefined : INVALID_BOUNDS.find(([pattern]) => pattern.test(operand))?.[1]
+  if (problem !== undefined) throw invalidCondition(text, problem)
+  return { field, operator, operand }
 }
 
 function conditionOf(field: string, operand: string, isAlternative: boolean): Condition {
@@ -181,20 +222,49 @@ function decimalOf(text: string): string | undefined {
   return canonicalDecimal(text, LENGTH_MAX)
 }
 
-function textTest(field: string, conditions: readonly Condition[]): (record: Content) => boolean {
-  const matches = (bytes: Buffer | null): boolean => bytes !== null && matchesText(bytes.toString(), conditions)
+function textTest(test: Test): (record: Content) => boolean {
+  const { field } = test
+  const matches = (bytes: Buffer | null): boolean => bytes !== null && test.text(bytes.toString())
   if (field === 'key') return ({ key }) => matches(key)
   if (field === 'value') return ({ value }) => matches(value)
   const name = field.slice('header.'.length)
   return ({ headers }) => headers.some((header) => header[0] === name && matches(header[1]))
 }
 
-function jsonTest(field: string, conditions: readonly Condition[]): JsonTest {
+/** At least one of the conditions must match. */
+function equalityTest(field: string, conditions: readonly Condition[]): Test {
   const hasWildcard = conditions.some(({ pattern }) => pattern.last !== undefined)
+  const numbers = conditions.map(({ operand }) => Number(operand))
+  const text = (content: string): boolean => matchesText(content, conditions)
   return {
-    path: field.slice('value.'.length),
-    conditions,
-    numbers: hasWildcard ? undefined : conditions.map(({ operand }) => Number(operand)),
+    field,
+    text,
+    string: text,
+    literal: (source) => matchesLiteral(source, conditions),
+    rounded: (value) => (hasWildcard || numbers.includes(value) ? undefined : false),
+  }
+}
+
+/** An operand that is a JSON number is compared only with numbers, and any other only with text. */
+function comparisonTest({ field, operator, operand }: ParsedCondition): Test {
+  const accepts = (order: number): boolean => operator.includes(order === 0 ? '=' : order < 0 ? '<' : '>')
+  const bound = decimalOf(operand)
+  if (bound === undefined) {
+    const text = (content: string): boolean => accepts(content === operand ? 0 : content < operand ? -1 : 1)
+    return { field, text, string: text, literal: () => false, rounded: () => false }
+  }
+  const literal = (source: string): boolean => {
+    const decimal = decimalOf(source)
+    return decimal !== undefined && accepts(compareDecimals(decimal, bound))
+  }
+  // Rounding preserves the order of two numbers, unless it makes them equal.
+  const double = Number(operand)
+  return {
+    field,
+    text: literal,
+    string: () => false,
+    literal,
+    rounded: (value) => (value === double ? undefined : accepts(value - double)),
   }
 }
 
@@ -214,7 +284,7 @@ function matchesLiteral(source: string, conditions: readonly Condition[]): boole
 
 /** A record value that is JSON. */
 interface JsonDocument {
-  matches(test: JsonTest): boolean
+  matches(path: string, test: Test): boolean
 }
 
 /** Removes a schema id or a byte order mark. JSON cannot start with the first byte of either. */
@@ -228,11 +298,9 @@ function documentOf(value: Buffer): JsonDocument | undefined {
   if (value.length <= PARSED_BYTES_MAX) return ParsedDocument.parse(value)
   if (!isJson(value)) return undefined
   return {
-    matches: ({ path, conditions }) =>
+    matches: (path, test) =>
       scalarsAt(value, path).some((source) =>
-        source.startsWith('"')
-          ? matchesText(JSON.parse(source) as string, conditions)
-          : source !== 'null' && matchesLiteral(source, conditions),
+        source.startsWith('"') ? test.string(JSON.parse(source) as string) : source !== 'null' && test.literal(source),
       ),
   }
 }
@@ -265,14 +333,16 @@ class ParsedDocument implements JsonDocument {
     }
   }
 
-  matches({ path, conditions, numbers }: JsonTest): boolean {
+  matches(path: string, test: Test): boolean {
     let sources: readonly unknown[] | undefined
     return valuesAt(this.#parsed, path).some((value, index) => {
-      if (typeof value === 'string' || typeof value === 'boolean') return matchesText(String(value), conditions)
-      if (typeof value !== 'number' || numbers?.includes(value) === false) return false
+      if (typeof value === 'string') return test.string(value)
+      if (typeof value === 'boolean') return test.literal(String(value))
+      const verdict = typeof value === 'number' && test.rounded(value)
+      if (verdict !== undefined) return verdict
       this.#quoted ??= JSON.parse(quoteNumbers(this.#source))
       sources ??= valuesAt(this.#quoted, path)
-      return matchesLiteral(String(sources[index]), conditions)
+      return test.literal(String(sources[index]))
     })
   }
 }

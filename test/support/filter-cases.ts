@@ -76,6 +76,9 @@ export const FILTER_CASES: readonly FilterCase[] = [
   { filter: ['key=größe-😀', 'header.größe=groß', 'value.city=Köln', 'value.名前=東*'], matches: ['unicode'], isFragile: true },
   { filter: ['key=a&b+c%20d,e=f#g?h', 'value.query=x=1&y=2 + 3%'], matches: ['symbols'], isFragile: true },
   { filter: ['key=a&b c d,e=f#g?h'], matches: [] },
+  { filter: ['value.total>9', 'value.total<=19.9', 'value.city<C'], matches: ['berlin', 'large'], isFragile: true },
+  { filter: ['value.id>1541815603606036481'], matches: ['vienna'] },
+  { filter: ['key>=c12', 'key<c3'], matches: ['vienna', 'nested'] },
 ]
 
 export interface InvalidFilter {
@@ -87,15 +90,18 @@ export interface InvalidFilter {
 }
 
 const FIELDS = 'expected header.NAME=…, key=…, value=… or value.FIELD=…'
-const OPERATOR = 'the only operator is ='
+const OPERATOR = 'the operators are =, <, <=, > and >='
 
 export const INVALID_FILTERS: readonly InvalidFilter[] = [
   { filter: ['key=c1', 'headers.type=paid'], error: `invalid filter condition "headers.type=paid": ${FIELDS}` },
-  ...['type=paid', 'key', 'value.total>5', 'key = c1', 'key!=c1', ' key=c1', 'header.=x'].map((text) => ({
+  ...['type=paid', 'key', 'total>5', 'key = c1', 'key!=c1', ' key=c1', 'header.=x'].map((text) => ({
     filter: [text],
     error: FIELDS,
   })),
-  ...['value.total>=5', 'value.city!=Berlin', 'value.city = Berlin', 'key= c1'].map((text) => ({ filter: [text], error: OPERATOR })),
+  ...['value.total >= 5', 'value.total<>5', 'value.city!=Berlin', 'value.city = Berlin', 'key= c1'].map((text) => ({
+    filter: [text],
+    error: OPERATOR,
+  })),
   { filter: Array.from({ length: 51 }, () => 'key=a'), error: 'the filter has 51 conditions, at most 50 are allowed' },
   { filter: [`key=${'a'.repeat(997)}`], error: 'has 1001 characters, at most 1000 are allowed' },
   ...Object.entries({

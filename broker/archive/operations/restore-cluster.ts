@@ -9,6 +9,7 @@
  */
 import { type Feature, levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { enableFeature } from '../../../controller/requests/enable-feature.ts'
+import { hasComparison } from '../../../protocol/records/filter.ts'
 import { machineCount } from '../../../controller/metadata/machines.ts'
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { topicById, undrainedBrokers } from '../../../controller/metadata/lookup.ts'
@@ -145,7 +146,11 @@ export async function restoreCluster(
 }
 
 /** The features of the archived state that a node of version 0.4.0 would ignore or could not read. */
-function* featuresOf({ access, featureLevel }: MetadataImage, topics: readonly { readonly name: string }[]): Generator<Feature> {
+function* featuresOf(
+  { access, featureLevel, pushes, routes }: MetadataImage,
+  topics: readonly { readonly name: string }[],
+): Generator<Feature> {
+  if ([...pushes.values(), ...routes.values()].some(({ filter }) => hasComparison(filter))) yield 'comparisons'
   if (access.values().some(({ $case, value }) => $case === 'acl' && !matchesAsText(value.host))) yield 'acl-networks'
   if (featureLevel >= levelOf('staged-delays') && topics.some(({ name }) => name === SCHEDULED_TOPIC)) yield 'staged-delays'
   // The same level has the priorities and the holds of keys.

@@ -2,7 +2,7 @@
  * The Work operation on a partition leader: validates and authorizes a worker's request, applies its quota, and submits it to the queue.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { Filter } from '../../../protocol/records/filter.ts'
+import { Filter, hasComparison } from '../../../protocol/records/filter.ts'
 import { isInternalTopic, TRANSACTION_STATE_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import { boundedStack, checkProgressSize, checkResultSize, REQUEST_RESULT_BYTES_MAX } from '../../../protocol/jobs/job-results.ts'
 import { isJson } from '../../../protocol/json/json-check.ts'
@@ -181,8 +181,9 @@ function changePause(broker: QueueOperationDeps, request: PartitionWorkRequest):
     : broker.queues.endPause(request.group, partition)
 }
 
-/** An earlier version would ignore these limits. */
+/** An earlier version would ignore these limits, and could not parse a comparison. */
 function enablePolicy({ queues }: QueueOperationDeps, { policy }: PartitionWorkRequest): Promise<void> | undefined {
+  if (policy !== undefined && hasComparison(policy.filter)) return queues.enable('comparisons')
   return policy?.isFair === true || policy?.keyIntervalMs !== undefined ? queues.enable('key-turns') : undefined
 }
 

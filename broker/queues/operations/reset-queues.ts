@@ -2,7 +2,7 @@
 
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import type { QueuePosition, ResetQueueRequest, ResetQueueResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
-import { Filter } from '../../../protocol/records/filter.ts'
+import { Filter, hasComparison } from '../../../protocol/records/filter.ts'
 import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/naming/names.ts'
 import { skipGap } from '../../../protocol/records/offset-gaps.ts'
@@ -124,6 +124,7 @@ async function setFilter(context: RequestContext, broker: ResetQueuesDeps, name:
   // A backlog counts the records that matched the old filter, so the new one would not find them all again.
   if (found.queues.some(({ hasBacklogs }) => hasBacklogs === true))
     throw inUse(found, 'has a key backlog; let its workers finish those jobs, or purge or reset the queue')
+  if (hasComparison(conditions)) await broker.queues.enable('comparisons')
   await callShared(broker, found, { filter: { conditions } })
   await refreshAll(broker, found)
 }

@@ -1,10 +1,11 @@
 /** Route administration: create, update, pause, resume and delete. `../copier.ts` copies the records. */
 import { isDeepStrictEqual } from 'node:util'
 import { checkNewRoute, describeHop, type StoredRoute } from '../../../controller/metadata/routes.ts'
+import { enableFeature } from '../../../controller/requests/enable-feature.ts'
 import type { CreateRouteRequest, CreateRouteResponse, UpdateRouteRequest } from '../../../protocol/gen/tidemark/v1/routes.ts'
 import type { Hop } from '../../../protocol/jobs/route-paths.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { Filter } from '../../../protocol/records/filter.ts'
+import { Filter, hasComparison } from '../../../protocol/records/filter.ts'
 import { isInternalTopic } from '../../../protocol/naming/internal-topics.ts'
 import { validateGroupId, validateTopicName } from '../../../protocol/naming/names.ts'
 import { type Access, authorize } from '../../access/access.ts'
@@ -56,6 +57,7 @@ export async function createRoute(
     // The controller repeats this check atomically. Its error would name routes that the caller may not describe.
     checkNewRoute(image, request, (hop) => (isVisible(access, broker, hop) ? describeHop(hop) : 'a route that you may not describe'))
     const logs = await sourceLogsOf(context, broker, source)
+    if (hasComparison(filter)) await enableFeature(broker, 'comparisons', context.signal)
     await claimName(broker, name)
     // Like a producer, the route creates its target if `auto_create_topics` allows it.
     await TopicWriter.open(context, broker, target, () => Promise.resolve([]))
@@ -146,6 +148,7 @@ export async function updateRoute(context: RequestContext, broker: RouteOperatio
       ...(isNewFilter && { filter: filter.conditions, isPartial: true }),
       ...(takeOwnership && ownerOf(context)),
     }
+    if (hasComparison(after.filter)) await enableFeature(broker, 'comparisons', context.signal)
     await broker.controller.send('alterRoute', { name, before, after }, context)
   })
   await awaitApplied(broker, name)

@@ -26,7 +26,7 @@ import type { Router } from '../../records/router.ts'
 import { type SpreadDeps, spreadMetadata } from '../../topics/metadata-spread.ts'
 import { checkGroupUnused, type GroupNameDeps, precheckGroup } from '../../routes/group-names.ts'
 import { Destinations } from '../destinations.ts'
-import { Filter } from '../../../protocol/records/filter.ts'
+import { Filter, hasComparison } from '../../../protocol/records/filter.ts'
 import { isHeaderName } from '../message.ts'
 import { blockedReason, ownerProblem, webhookPermissions } from '../permissions.ts'
 import { FORMER_SECRET_MS, formatSecret, parseSecret } from '../signature.ts'
@@ -81,6 +81,7 @@ export async function createWebhook(
       })
     }
     await checkGroupUnused(broker, 'webhook', name)
+    if (hasComparison(settings.filter)) await broker.queues.enable('comparisons')
     await prepareQueue(context, broker, { topic, group: name }, request)
     const created = {
       ...settings,
@@ -288,6 +289,7 @@ async function change(
   return retryOnConflict(async () => {
     const before = await authorizedWebhook(context, broker, name)
     const after = changed(before)
+    if (after !== undefined && hasComparison(after.filter)) await broker.queues.enable('comparisons')
     await broker.controller.send('alterPush', { name, before, after }, context)
     return after ?? before
   })

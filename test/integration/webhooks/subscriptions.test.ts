@@ -37,7 +37,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await webhookOn(cluster)
     const { push } = cluster.tm.admin
     const settings = { topic: 'orders', url: (await Receiver.start()).url, filter: ['key==c1'] }
-    await expect(push.create('billing', settings)).rejects.toThrow('the only operator is =')
+    await expect(push.create('billing', settings)).rejects.toThrow('the operators are =')
     {
       using _likeEarlierVersions = vi.spyOn(Filter, 'from').mockReturnValue(new Filter([]))
       await push.create('billing', settings)

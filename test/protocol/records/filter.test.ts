@@ -125,3 +125,56 @@ it('reports a value that is not JSON only if a condition on a field decides abou
   expect(undecodableOf('value.city=Berlin', 'key=c*')).toEqual(['repeated'])
   expect(undecodableOf('value=*Berlin*')).toEqual([])
 })
+
+it.each<readonly [value: string, operand: string, order: number]>([
+  ['9', '10', -1],
+  ['-9', '-10', 1],
+  ['19.90', '1.99e1', 0],
+  ['-0.0', '0', 0],
+  ['9007199254740993', '9007199254740992', 1],
+  ['-9007199254740993', '-9007199254740992', -1],
+  ['99999999999999999999', '1e20', -1],
+  ['1.00000000000000000001', '1', 1],
+  ['1e400', '1e401', -1],
+  ['1e-400', '0', 1],
+  ['-1e-400', '1e-400', -1],
+  ['"2027-01-09T23:59:59Z"', '2027-01-10', -1],
+  ['"b"', 'b', 0],
+  ['"\\u0063"', 'b', 1],
+  ...['"7"', 'true', 'null', '{}', '[]'].map((value) => [value, '5', Number.NaN] as const),
+  ...['7', 'true', 'null'].map((value) => [value, 'a', Number.NaN] as const),
+])('the JSON value %s compared with %s has the order %d', (value, operand, order) => {
+  for (const pad of ['', 'x'.repeat(1_100_000)]) {
+    const results = ['<', '<=', '>', '>='].map((operator) => matches([`value.n${operator}${operand}`], `{"pad":"${pad}","n":${value}}`))
+    expect(results).toEqual([order < 0, order <= 0, order > 0, order >= 0])
+  }
+})
+
+it('every comparison must match, even on the same field', () => {
+  const selected = (...conditions: string[]) => [1, 2, 3, undefined].filter((n) => matches(conditions, { n }))
+  expect(selected('value.n>1', 'value.n<3')).toEqual([2])
+  expect(selected('value.n=1', 'value.n=3', 'value.n>=2')).toEqual([3])
+})
+
+it('compares a key or a header with a number numerically', () => {
+  expect(['10', '9', 'x', ''].filter((text) => matches(['header.n>9', 'key>9'], 'x', { n: text }, text))).toEqual(['10'])
+})
+
+it('< and > keep their literal meaning in the conditions of earlier versions', () => {
+  expect(matches(['value.a>b=c', 'key=>5', 'header.h=<a>'], { 'a>b': 'c' }, { h: '<a>' }, '>5')).toBe(true)
+})
+
+it.each([
+  ['value.n>', 'expected one number or text'],
+  ['value.n>1|2', 'expected one number or text'],
+  ['value.at>2027-*', 'expected one number or text'],
+  ['value.n>1 AND value.n<5', 'pass each condition separately'],
+  ['value.n>=1 AND key=a', 'pass each condition separately'],
+  ['value.n>.5', 'write a number as in JSON'],
+  ['value.n> 5', 'without spaces'],
+  ['value.n>==5', 'the operators are'],
+  ['value.at>"2027"', 'without quotes'],
+  ['value.items[0]>5', 'write value.items.0'],
+])('rejects the comparison %s', (condition, error) => {
+  expect(() => Filter.from(condition)).toThrow(error)
+})
