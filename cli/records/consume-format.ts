@@ -1,6 +1,9 @@
 /** Formats records for `consume`, as JSON or with a format string such as `'%t %p %o %k %v\n'`. The placeholders follow kcat and rpk. */
+import { isUtf8 } from 'node:buffer'
 import type { Message } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { isJson } from '../../protocol/json/json-check.ts'
+import { compactJson } from '../../protocol/json/json-source.ts'
 import { printable } from '../../protocol/text/printable.ts'
 import type { SchemaNote } from '../../schemas/framing.ts'
 import { jsonText, note } from '../terminal/output.ts'
@@ -71,12 +74,27 @@ export function parseConsumeFormat(format: string, isTerminal = false): Render {
   }
 }
 
-/** Inserts the decoded parts as text, because parsing them would round their numbers. */
-function decodedJson(message: Message<Buffer, Buffer>, decoded: DecodedParts): string {
+/**
+ * Like the `json` format, but embeds a value that is a JSON object or array, as HTTP reads do. Scalars remain strings, so that `null` and
+ * `"a"` differ from a tombstone and the text `a`.
+ */
+export const renderJsonValues: Render = (message, decoded = {}) => {
+  const { value } = message
+  const text = value?.toString() ?? ''
+  const isEmbedded = value !== null && /^\s*[[{]/.test(text) && isUtf8(value) && isJson(value)
+  return Buffer.from(`${decodedJson(message, decoded, isEmbedded ? { value: compactJson(text) } : {})}\n`)
+}
+
+/** Inserts the decoded parts, or else those in `stored`, as text, because parsing them would round their numbers. */
+function decodedJson(
+  message: Message<Buffer, Buffer>,
+  decoded: DecodedParts,
+  stored: { readonly key?: string; readonly value?: string } = {},
+): string {
   const fields: Record<string, unknown> = { ...message.toJSON?.(), keySchema: decoded.key?.schema, valueSchema: decoded.value?.schema }
   let inserted = ''
   for (const part of ['key', 'value'] as const) {
-    const json = decoded[part]?.json
+    const json = decoded[part]?.json ?? stored[part]
     if (json === undefined) continue
     fields[part] = fields[`${part}Base64`] = undefined
     inserted += `,"${part}":${printable(json)}`

@@ -7,7 +7,7 @@ import { Filter } from '../../protocol/records/filter.ts'
 import { stepForward } from '../../protocol/records/offset-gaps.ts'
 import { collect, wholeNumber } from '../terminal/arguments.ts'
 import { consumeAsMember } from './consume-group.ts'
-import { parseConsumeFormat, type Render } from './consume-format.ts'
+import { parseConsumeFormat, type Render, renderJsonValues } from './consume-format.ts'
 import { type Printer, type PrintFlags, printerOf } from './consume-print.ts'
 import { includesTime, type OffsetBound, type OffsetRange, parseOffsetRange, describeTimes } from './consume-offset.ts'
 import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
@@ -18,6 +18,7 @@ interface ConsumeFlags extends PrintFlags {
   readonly partitions?: string
   readonly format?: string
   readonly json?: boolean
+  readonly jsonValues?: boolean
   readonly regex?: boolean
   readonly num?: string
   readonly exitAtEnd?: boolean
@@ -50,7 +51,7 @@ With --group, --offset applies only to partitions without a committed offset, an
     .option('-p, --partitions <numbers>', 'read only these partitions, separated by commas')
     .option(
       '--filter <condition>',
-      'print only matching records, such as header.type=order.*, key=c1 or value.country=DE; may be repeated',
+      "print only matching records, such as header.type=order.*, key=c1 or 'value.total>=100'; may be repeated",
       collect,
     )
     .option('--skip-malformed', 'with a filter on fields, skip malformed values instead of stopping at them')
@@ -59,6 +60,7 @@ With --group, --offset applies only to partitions without a committed offset, an
       "output format, such as '%t %p %o %k %v\\n' (topic, partition, offset, key, value); also %T timestamp, %h headers, %K and %S key and value length, %%",
     )
     .option('-J, --json', 'print one JSON object per record; data that is not UTF-8 is in keyBase64, valueBase64 or headersBase64')
+    .option('--json-values', 'like --json, but print values that are JSON objects or arrays as JSON instead of strings')
     .option('--decode', 'print Avro, Protobuf and JSON Schema keys and values as JSON')
     .option('--registry <url>', 'decode and filter with this external schema registry')
     .option('-n, --num <count>', 'exit after printing this many records')
@@ -72,7 +74,8 @@ With --group, --offset applies only to partitions without a committed offset, an
 
 function consume(names: readonly string[], flags: ConsumeFlags, options: GlobalOptions): Promise<void> {
   if (flags.exitAtEnd && flags.follow) throw new TidemarkError('USAGE', '--exit-at-end and --follow cannot be combined')
-  if (flags.json && flags.format !== undefined) throw new TidemarkError('USAGE', '--json and --format cannot be combined')
+  if ((flags.json || flags.jsonValues) && flags.format !== undefined)
+    throw new TidemarkError('USAGE', `${flags.json ? '--json' : '--json-values'} and --format cannot be combined`)
   const topics = topicsOf(names, flags.regex ?? false)
   // Report an invalid filter before connecting.
   const { needsFields } = Filter.from(flags.filter)
@@ -145,9 +148,10 @@ async function print(consumer: Consumer<Buffer, Buffer>, range: OffsetRange, max
  * Returns the function that formats each record. By default it prints the value. On a terminal, it also prints the topic if several topics
  * can be read.
  */
-function rendererOf({ format, json }: ConsumeFlags, topics: Topics, { output }: GlobalOptions): Render {
+function rendererOf({ format, json, jsonValues }: ConsumeFlags, topics: Topics, { output }: GlobalOptions): Render {
   const isTerminal = process.stdout.isTTY === true
   if (format !== undefined) return parseConsumeFormat(format, isTerminal)
+  if (jsonValues) return renderJsonValues
   if (json || output === 'json' || output === 'jsonl') return parseConsumeFormat('json')
   if (output === 'yaml') throw new TidemarkError('USAGE', 'consume does not support yaml output: use --json or --format')
   const isOne = !(topics instanceof RegExp) && topics.length === 1
