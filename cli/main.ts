@@ -22,6 +22,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<RegisterCommand>>> = {
   quota: async () => (await import('./security/quota.ts')).addQuota,
   queue: async () => (await import('./queues/queue.ts')).addQueue,
   workflow: async () => (await import('./workflows/workflow.ts')).addWorkflow,
+  outbox: async () => (await import('./outbox/outbox.ts')).addOutbox,
   webhook: async () => (await import('./webhooks/webhook.ts')).addWebhook,
   route: async () => (await import('./routes/route.ts')).addRoute,
   amqp: async () => (await import('./amqp/amqp.ts')).addAmqp,
@@ -127,7 +128,8 @@ function reportError(caught: unknown, withStack: boolean): number {
 }
 
 function formatError({ code, message }: TidemarkError): string {
-  const help = code === 'USAGE' ? 'Run with `--help` for usage.' : ERRORS[code].help
+  const usual = code === 'USAGE' ? 'Run with `--help` for usage.' : ERRORS[code].help
+  const help = message.startsWith('no workflow named ') ? 'Check the spelling with `tidemark workflow list`.' : usual
   return `error: ${printable(message.replace(/[.\s]+$/, ''))} [${code}]. ${help}\n`
 }
 

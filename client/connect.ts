@@ -13,13 +13,15 @@ import { Consumer } from './consumer/consumer.ts'
 import { GroupConsumer, type TransactionalConsumer } from './group/group-consumer.ts'
 import type { GroupConsumerOptions, TransactionalConsumerOptions } from './group/types.ts'
 import { checkKnown, type KnownOptions } from './known-options.ts'
+import { GroupProcessor } from './processor/processor.ts'
+import type { Processor, ProcessorOptions } from './processor/types.ts'
 import { Producer } from './producer/producer.ts'
 import { Queue, type QueueSession } from './queue/queue.ts'
 import type { JobHandler, PriorityOptions, QueueOptions, TransactionalJobHandler } from './queue/types.ts'
 import { isTokenCallbackFailure } from './auth/token-callback.ts'
 import type { Table } from './table/table.ts'
 import type { TableOptions } from './table/types.ts'
-import type { Codec, CodecOption, ReadBy, ReadTopic, TopicRef, WrittenBy } from './topic.ts'
+import type { AnyTopic, Codec, CodecOption, KeyOf, ReadBy, ReadTopic, TopicRef, ValueOf, WrittenBy } from './topic.ts'
 import { detachedTransport } from './tracing/detached-transport.ts'
 import { Tracing } from './tracing/tracing.ts'
 import { closeTransactionRunner, transactionRunner } from './transactions/lazy-runner.ts'
@@ -47,6 +49,21 @@ const KNOWN_OPTIONS: KnownOptions<ConnectOptions> = {
  */
 const CONNECT_BACKOFF_MAX_MS = 100
 
+interface Internals {
+  readonly client: ClusterClient
+  /** Makes `close` end the session first. */
+  readonly opened: (session: QueueSession) => void
+}
+
+const INTERNALS = new WeakMap<object, Internals>()
+
+/** @internal */
+export function internalsOf(tm: Tidemark, subject: string): Internals {
+  const internals = INTERNALS.get(tm)
+  if (internals === undefined) throw argumentError(subject, tm, 'a client from connect()')
+  return internals
+}
+
 /** A client for one cluster, created by `connect`. Its producers, consumers and `admin` share its connections. */
 export class Tidemark implements AsyncDisposable {
   /** The admin API: topics, consumer groups, security and the cluster. */
@@ -66,6 +83,7 @@ export class Tidemark implements AsyncDisposable {
     // For `tidemark/schemas`, which can be another copy of the library.
     Object.defineProperty(this, Symbol.for('tidemark.client'), { value: client })
     this.admin = new Admin(client)
+    INTERNALS.set(this, { client, opened: (session) => this.#opened(session) })
   }
 
   /**
@@ -97,6 +115,21 @@ export class Tidemark implements AsyncDisposable {
   ): TransactionalConsumer<K, V>
   /** Creates a consumer without a group. It starts at `options.start` and does not commit offsets. */
   consumer<K = Buffer, V = Buffer>(topics: ReadTopic<K, V> | readonly ReadTopic<K, V>[], options: ConsumerOptions): Consumer<K, V>
+  /** Creates a member of a consumer group for topics of different types. Its keys and values have the types of any of them. */
+  consumer<Topics extends readonly AnyTopic[]>(
+    topics: Topics,
+    options: GroupConsumerOptions,
+  ): GroupConsumer<KeyOf<Topics[number]>, ValueOf<Topics[number]>>
+  /** The same, with a `run` that commits the records that its handler sends together with the offsets. */
+  consumer<Topics extends readonly AnyTopic[]>(
+    topics: Topics,
+    options: TransactionalConsumerOptions,
+  ): TransactionalConsumer<KeyOf<Topics[number]>, ValueOf<Topics[number]>>
+  /** The same, without a group. */
+  consumer<Topics extends readonly AnyTopic[]>(
+    topics: Topics,
+    options: ConsumerOptions,
+  ): Consumer<KeyOf<Topics[number]>, ValueOf<Topics[number]>>
   consumer<K, V>(
     topics: ReadTopic<K, V> | readonly ReadTopic<K, V>[] | RegExp,
     options: ConsumerOptions | GroupConsumerOptions | TransactionalConsumerOptions,
@@ -111,6 +144,29 @@ export class Tidemark implements AsyncDisposable {
     if (options && ('delivery' in options || 'offsets' in options))
       throw new TidemarkError('USAGE', 'the options `delivery` and `offsets` require `group`')
     return new Consumer<K, V>(this.#client, topics, options)
+  }
+
+  /**
+   * Creates a member of the group `options.group` that keeps state and timers by key, and commits them together with its output and its
+   * offsets. Several topics must have the same number of partitions and the same partitioner.
+   */
+  processor<Topic extends AnyTopic | string, State = unknown>(
+    topics: Topic,
+    options: ProcessorOptions<KeyOf<Topic>, ValueOf<Topic>, State>,
+  ): Processor<KeyOf<Topic>, ValueOf<Topic>, State>
+  /** Creates a processor that merges several topics by event time. */
+  processor<Topics extends readonly (AnyTopic | string)[], State = unknown>(
+    topics: Topics,
+    options: ProcessorOptions<KeyOf<Topics[number]>, ValueOf<Topics[number]>, State>,
+  ): Processor<KeyOf<Topics[number]>, ValueOf<Topics[number]>, State>
+  processor(
+    topics: AnyTopic | string | readonly (AnyTopic | string)[],
+    options: ProcessorOptions<unknown, unknown, unknown>,
+  ): Processor<unknown, unknown, unknown> {
+    return new GroupProcessor(this.#client, topics, options, {
+      opened: (session) => this.#opened(session),
+      loadFiles: () => import('../runtime/node-sqlite.ts'),
+    })
   }
 
   /** Opens a topic as a job queue. Each record is a job, which is leased to one worker of `options.group` at a time. */

@@ -59,6 +59,20 @@ export {
 } from './offset-stores/postgres.ts'
 export { type SqliteDatabase, type SqliteOffsetStore, sqliteOffsets, type SqliteOffsetsOptions } from './offset-stores/sqlite.ts'
 export type { DatabaseOffsetStore } from './offset-stores/table.ts'
+export { type PostgresOutboxOptions, type PostgresTransaction, postgresOutbox } from './outbox/postgres.ts'
+export { sqliteOutbox } from './outbox/sqlite.ts'
+export type { Outbox, OutboxOptions, OutboxQueue, OutboxStatus, RefusedRow, RelayOptions } from './outbox/types.ts'
+export type {
+  FiredTimer,
+  KeyState,
+  KeyTimers,
+  Processor,
+  ProcessorContext,
+  ProcessorHandlers,
+  ProcessorMessage,
+  ProcessorOptions,
+  ProcessorPartition,
+} from './processor/types.ts'
 export type { Producer } from './producer/producer.ts'
 export type { CreatePushOptions, PushAdmin, PushAttempt, PushDescription, PushSettings, UpdatePushOptions } from './admin/webhook-admin.ts'
 export type {
@@ -191,18 +205,21 @@ export type { RetryOptions } from './queue/retry-options.ts'
 export type { Table } from './table/table.ts'
 export type { TableChange, TableEvents, TableListener, TableOptions, TableWriteOptions } from './table/types.ts'
 export {
+  type AnyTopic,
   bytesCodec,
   type Codec,
   type CodecContext,
   type ContextCodec,
   json,
   type JsonOptions,
+  type KeyOf,
   type ReadTopic,
   type StandardSchema,
   stringCodec,
   type TopicLike,
   type TopicRef,
   topic,
+  type ValueOf,
   type WrittenTopic,
 } from './topic.ts'
 export type { ProcessEvent, SendEvent } from './tracing/events.ts'

@@ -74,6 +74,15 @@ export interface TopicRef<K, V, KeyWritten = K, ValueWritten = V> {
   readonly value: Codec<V, ValueWritten>
 }
 
+/** A typed topic, whatever its types. */
+export type AnyTopic = TopicRef<unknown, unknown, never, never>
+
+/** The type of the keys that are consumed from a typed topic or a topic name. */
+export type KeyOf<Topic> = Topic extends TopicRef<infer K, unknown, never, never> ? K : Buffer
+
+/** The type of the values that are consumed from a typed topic or a topic name. */
+export type ValueOf<Topic> = Topic extends TopicRef<unknown, infer V, never, never> ? V : Buffer
+
 /** A typed topic or a topic name. With a name, keys and values are consumed as bytes, and produced strings are encoded as UTF-8. */
 export type TopicLike<K, V, KeyWritten = K, ValueWritten = V> = TopicRef<K, V, KeyWritten, ValueWritten> | string
 

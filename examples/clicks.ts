@@ -1,61 +1,58 @@
 /**
- * Clicks per minute, counted exactly once although the consumer crashes.
+ * Clicks per minute, counted exactly once although the processor crashes.
  *
- * This file produces the clicks, starts the consumer (clicks/consumer.ts) twice, and prints the counts from its database.
+ * This file produces the clicks, starts the processor (clicks/processor.ts) twice, and prints its results.
  */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempDisposableSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { DatabaseSync } from 'node:sqlite'
-import { topic } from 'tidemark'
-import type { Settings } from './clicks/consumer.ts'
+import { json, topic } from 'tidemark'
+import type { Window } from 'tidemark/streams'
+import type { Settings } from './clicks/processor.ts'
 import { openCluster } from './support/cluster.ts'
 
 await using cluster = await openCluster()
 const { tm, address, named } = cluster
 using directory = mkdtempDisposableSync(join(tmpdir(), 'tidemark-clicks-'))
-const file = join(directory.path, 'clicks.sqlite')
 
-// A table of page titles by path.
-const Pages = topic(named('pages'), { key: 'string', value: 'string' })
-await tm.admin.createTopic(Pages, { partitions: 1, configs: { 'cleanup.policy': 'compact' } })
-await tm.producer().send(Pages, [
-  { key: '/', value: 'Home' },
-  { key: '/pricing', value: 'Pricing' },
-])
-
-// One click per second for three minutes. The key is the visitor, and the value is the path.
+// One click per second for three minutes. The key is the page, and the value is the visitor.
 const Clicks = topic(named('clicks'), { key: 'string', value: 'string' })
-await tm.admin.createTopic(Clicks, { partitions: 3 })
+const Counts = topic(named('clicks-per-minute'), { key: 'string', value: json<Window<number>>() })
+for (const one of [Clicks, Counts]) await tm.admin.createTopic(one, { partitions: 1 })
 const begin = (Math.floor(Date.now() / 60_000) - 3) * 60_000
 const clicks = Array.from({ length: 180 }, (_, second) => ({
-  key: `visitor-${second % 7}`,
-  value: second % 4 === 0 ? '/pricing' : '/',
+  key: second % 4 === 0 ? '/pricing' : '/',
+  value: `visitor-${second % 7}`,
   timestamp: begin + second * 1000,
 }))
 await tm.producer().send(Clicks, clicks)
 console.log(`Sent ${clicks.length} clicks`)
 
-async function runConsumer(crashAt?: number): Promise<void> {
+function startProcessor(crashAt?: number) {
   const settings: Settings = {
     address,
-    pages: Pages.name,
     clicks: Clicks.name,
-    group: named('clicks-per-minute'),
-    file,
-    total: clicks.length,
+    counts: Counts.name,
+    group: named('counter'),
+    directory: directory.path,
     crashAt,
   }
-  const [status, signal] = await once(fork(new URL('clicks/consumer.ts', import.meta.url), [JSON.stringify(settings)]), 'exit')
-  console.log(signal === null ? `The consumer exited with status ${status}` : `The consumer was killed by ${signal}`)
+  return fork(new URL('clicks/processor.ts', import.meta.url), [JSON.stringify(settings)])
 }
 
-await runConsumer(100)
-await runConsumer()
+const [, signal] = await once(startProcessor(100), 'exit')
+console.log(`The processor was killed by ${signal}`)
+const second = startProcessor()
 
-using db = new DatabaseSync(file)
-for (const { minute, page, count } of db.prepare('SELECT minute, page, count FROM clicks ORDER BY minute, page').all())
-  console.log(' ', minute, String(page).padEnd(7), count)
-console.log('Total:', db.prepare('SELECT sum(count) AS total FROM clicks').get()?.['total'])
+let total = 0
+for await (const { key, value } of tm.consumer(Counts, { start: 'earliest' })) {
+  if (value === null) continue
+  console.log(' ', new Date(value.start).toISOString().slice(0, 16), key?.padEnd(8), value.value)
+  total += value.value
+  if (total >= clicks.length) break
+}
+console.log('Total:', total)
+second.kill()
+await once(second, 'exit')

@@ -16,8 +16,11 @@ export const LOG_METHODS: MethodTable<Broker, 'Log'> = {
   'Log/FetchStream': { permissions: [topic('read')] },
   'Log/ListOffsets': {
     permissions: [topic('describe')],
-    run: async (context, broker, request) =>
-      encodeListOffsetsResults(await listOffsets(context, broker, decodeListOffsetsRequest(request))),
+    run: async (context, broker, request) => {
+      const { partitions } = encodeListOffsetsResults(await listOffsets(context, broker, decodeListOffsetsRequest(request)))
+      const advancedMs = broker.queues.testClock?.offsetMs
+      return { partitions: advancedMs === undefined ? partitions : partitions.map((result) => ({ ...result, advancedMs })) }
+    },
   },
   'Log/DeleteRecords': { permissions: [topic('delete')], run: withErrorDetails(deleteRecords) },
   'Log/DescribeLogs': { permissions: [topic('describe')], run: withErrorDetails(describeLogsOrDisk) },

@@ -6,7 +6,9 @@ import * as exchanges from '../exchanges/monitoring.ts'
 import * as groups from '../groups/monitoring.ts'
 import type { GroupLagDeps } from '../groups/operations/group-lag.ts'
 import * as mirrors from '../mirrors/monitoring.ts'
+import * as outboxes from '../outbox/monitoring.ts'
 import type { PartitionServices } from '../partitions/services.ts'
+import * as processors from '../processors/monitoring.ts'
 import * as queues from '../queues/monitoring.ts'
 import * as routes from '../routes/monitoring.ts'
 import type { Metrics } from '../telemetry/metrics.ts'
@@ -65,6 +67,8 @@ export const FEATURES: Readonly<Record<string, Monitoring>> = {
   retention,
   schedules,
   workflows,
+  outboxes,
+  processors,
   records,
   archive,
 }

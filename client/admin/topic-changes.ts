@@ -10,7 +10,7 @@ import { ConfigScope, type CreateTopic, type CreateTopicResult, type TopicDescri
 import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
 import type { Durability, PartitionerName } from '../../protocol/settings/topic-config.ts'
 import { checkRetentionUnit, type Duration, type Size, UINT32_MAX } from '../../protocol/text/units.ts'
-import type { ClusterClient } from '../cluster-client.ts'
+import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import { Attempts, changeWithVersionCheck, readCurrentTopic, readCurrentVersion } from './changes.ts'
 import { metadataRequest } from '../topic-metadata.ts'
@@ -222,4 +222,13 @@ function configsOf(options: CreateTopicOptions): Record<string, string> {
   }
   if (bytes !== undefined) configs['retention.bytes'] = String(bytes)
   return configs
+}
+
+/** Returns the metadata of a topic, which it creates if it does not exist. */
+export async function ensureTopic(client: ClusterClient, name: string, options: CreateTopicOptions): Promise<TopicInfo> {
+  const ignoring = (code: ErrorCode) => (error: unknown) => (TidemarkError.from(error).code === code ? undefined : Promise.reject(error))
+  const existing = await client.refresh(name).catch(ignoring('UNKNOWN_TOPIC'))
+  if (existing !== undefined) return existing
+  await createTopic(client, name, options).catch(ignoring('TOPIC_ALREADY_EXISTS'))
+  return client.refresh(name)
 }

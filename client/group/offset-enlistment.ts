@@ -21,11 +21,10 @@ export class OffsetEnlistment implements Enlistment {
   }
 
   /** Adds an offset, unless the partition has a higher one. The partition is not released before the transaction ends. */
-  add(assigned: PartitionState, offset: number, leaderEpoch: number): void {
+  add(assigned: PartitionState, offset: number, leaderEpoch: number, metadata = ''): void {
     const present = this.#offsets.get(assigned)
     if (present === undefined) assigned.onWorkStart()
-    if (present === undefined || offset > present.offset)
-      this.#offsets.set(assigned, { offset, leaderEpoch, metadata: '', mayGoBack: false })
+    if (present === undefined || offset > present.offset) this.#offsets.set(assigned, { offset, leaderEpoch, metadata, mayGoBack: false })
   }
 
   async stage({ producerId, epoch }: TransactionIdentity, signal: AbortSignal): Promise<void> {

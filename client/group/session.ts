@@ -50,6 +50,7 @@ type Deliverable = Enlistable &
 export class GroupSession<K, V> {
   readonly reader: Reader<K, V>
   readonly calls: GroupCalls
+  readonly commits: Commits
   readonly memberId: string
   readonly slice: TimeSlice
   readonly warnings: GroupWarnings
@@ -62,7 +63,6 @@ export class GroupSession<K, V> {
   readonly #settings: GroupSettings
   readonly #emitter: GroupEmitter
   readonly #heartbeats: Heartbeats
-  readonly #commits: Commits
   readonly #assignment: Assignment<K, V>
   readonly #storeProgress: StoreProgress | undefined
   readonly #failures: FailedTransactions
@@ -125,7 +125,7 @@ export class GroupSession<K, V> {
       failed: (error) => this.fail(error),
     })
     this.memberId = this.#heartbeats.memberId
-    this.#commits = new Commits({
+    this.commits = new Commits({
       calls: this.calls,
       runtime: client.runtime,
       memberId: this.memberId,
@@ -140,7 +140,7 @@ export class GroupSession<K, V> {
       emitter,
       warnings: this.warnings,
       reader: this.reader,
-      commits: this.#commits,
+      commits: this.commits,
       memberId: this.memberId,
       leaving: this.#leaving.signal,
       isNew: ({ topicId, partition }) => partition >= (this.#partitionCounts.get(topicId.toString('base64url')) ?? 0),
@@ -175,7 +175,7 @@ export class GroupSession<K, V> {
   /** Makes the session commit finished work in transactions. Call it before `start`. */
   commitInTransactions(create: (parts: Omit<TransactionalCommitsParts, 'runner'>) => TransactionalCommits): TransactionalCommits {
     if (this.#transactional !== undefined) throw new TidemarkError('USAGE', '`run` was already called on this consumer')
-    const parts = { group: this.calls.group, runtime: this.#client.runtime, commits: this.#commits, leaving: this.#leaving.signal }
+    const parts = { group: this.calls.group, runtime: this.#client.runtime, commits: this.commits, leaving: this.#leaving.signal }
     this.#transactional = create({ ...parts, warnings: this.warnings, failed: (error) => this.fail(error) })
     return this.#transactional
   }
@@ -258,7 +258,7 @@ export class GroupSession<K, V> {
     const offset = Math.min(assigned.manualLimit, watermark.low)
     try {
       if (offset > assigned.committed || metadata !== '')
-        await this.#commits.request(assigned, { offset, leaderEpoch: watermark.leaderEpoch, metadata, mayGoBack: false })
+        await this.commits.request(assigned, { offset, leaderEpoch: watermark.leaderEpoch, metadata, mayGoBack: false })
     } finally {
       // End the work only after the commit, because in-flight work prevents the release of the partition.
       this.abandon(work)
@@ -272,7 +272,7 @@ export class GroupSession<K, V> {
    */
   async commitAhead(work: Work): Promise<boolean> {
     const { assigned, nextOffset, leaderEpoch } = work
-    const isCommitted = await this.#commits.requestUntilCommitted(assigned, {
+    const isCommitted = await this.commits.requestUntilCommitted(assigned, {
       offset: nextOffset,
       leaderEpoch,
       metadata: '',
@@ -290,7 +290,7 @@ export class GroupSession<K, V> {
   /** Commits an explicit offset, which may be lower than the committed one. Throws `UNKNOWN_PARTITION`. */
   async commitExplicit({ topic, partition, offset }: PositionLike, metadata: string): Promise<void> {
     const assigned = this.#assignment.find({ topic, partition })
-    await this.#commits.request(assigned, { offset: Number(offset), leaderEpoch: -1, metadata, mayGoBack: true })
+    await this.commits.request(assigned, { offset: Number(offset), leaderEpoch: -1, metadata, mayGoBack: true })
   }
 
   /** Commits all finished work. Rejects with the first error. */
@@ -300,7 +300,7 @@ export class GroupSession<K, V> {
       moved.map((assigned) => {
         const { low, leaderEpoch } = assigned.watermark
         assigned.manualOffset = Math.max(assigned.manualOffset, low)
-        return this.#commits.request(assigned, { offset: low, leaderEpoch, metadata: '', mayGoBack: false })
+        return this.commits.request(assigned, { offset: low, leaderEpoch, metadata: '', mayGoBack: false })
       }),
     )
   }
@@ -388,7 +388,7 @@ export class GroupSession<K, V> {
     if (this.isOrderedByKey) throw usage("requires ordering: 'partition', because its offset also covers the earlier messages")
     if (assigned.state === 'over') throw notAssignedError(assigned)
     checkNotSuperseded(work)
-    enlistments.of(this, () => new AckEnlistment(this.calls.group, this.#commits, this.#failures)).acknowledge(work)
+    enlistments.of(this, () => new AckEnlistment(this.calls.group, this.commits, this.#failures)).acknowledge(work)
   }
 
   /** Ignores a transaction that has acknowledged only jobs, or messages of other consumers. */
@@ -438,7 +438,7 @@ export class GroupSession<K, V> {
     const offset = assigned.offsetToCommit(this.#style === 'manual')
     if (offset <= assigned.requested || assigned.state === 'over') return
     try {
-      await this.#commits.request(assigned, { offset, leaderEpoch: assigned.watermark.leaderEpoch, metadata: '', mayGoBack: false })
+      await this.commits.request(assigned, { offset, leaderEpoch: assigned.watermark.leaderEpoch, metadata: '', mayGoBack: false })
     } catch (caught) {
       const error = TidemarkError.from(caught)
       if (isFencing(error) || this.#leaving.signal.aborted) return
@@ -449,13 +449,13 @@ export class GroupSession<K, V> {
 
   #commitAllFinished(): void {
     for (const assigned of this.assigned) void this.#commitFinished(assigned)
-    this.#commits.allRequested()
+    this.commits.allRequested()
   }
 
   async #lastCommit(assigned: PartitionState): Promise<void> {
     if (this.#transactional !== undefined) await this.#transactional.whenCommitted(assigned, assigned.watermark.low)
     else if (this.#settings.delivery !== 'at-most-once') await this.#commitFinished(assigned)
-    await this.#commits.settled(assigned)
+    await this.commits.settled(assigned)
     await this.#storeProgress?.flush(assigned, this.#style === 'manual')
     await assigned.claim?.checkpoint(assigned.offsetToCommit(false))
   }
@@ -463,14 +463,14 @@ export class GroupSession<K, V> {
   /** The periodic watchdog check. Fails the session if it has stalled. */
   #watch(): void {
     const nowMs = this.#client.runtime.clock.monotonic()
-    const health = { nowMs, ...this.#heartbeats.health, commitsFailSinceMs: this.#commits.failingSinceMs, inFlight: this.#inFlight }
+    const health = { nowMs, ...this.#heartbeats.health, commitsFailSinceMs: this.commits.failingSinceMs, inFlight: this.#inFlight }
     const stalled = findStuck(health, this.#settings) ?? this.#uncommitted(nowMs) ?? this.#assignment.stalled() ?? this.reader.stalled()
     if (stalled !== undefined) {
       this.#emitter.emit('stalled', { error: stalled }).catch((error: unknown) => this.warnings.failedWhileClosing(error))
       return this.fail(stalled)
     }
     // Retry failed commits.
-    if (this.#style === 'handled' || this.#commits.failingSinceMs !== undefined) this.#commitAllFinished()
+    if (this.#style === 'handled' || this.commits.failingSinceMs !== undefined) this.#commitAllFinished()
     this.#saveSkipped()
     void this.#refreshTopics()
   }

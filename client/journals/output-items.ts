@@ -4,6 +4,7 @@ import type { OutputEvent } from '../../protocol/journals/output.ts'
 import { thrownMessage } from '../../runtime/identity.ts'
 import { describeType } from '../arguments.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
+import { withJson } from '../json-form.ts'
 import { parseJson, stringifyJson } from '../plain-json.ts'
 
 /** The options of `output`. */
@@ -32,7 +33,7 @@ export function checkOutputOptions(options: OutputOptions): void {
 
 export function itemOf(event: OutputEvent<unknown> & { readonly type: 'chunk' | 'retry' }): OutputItem<never> {
   const place = { id: event.id, ...(event.step !== '' && { step: event.step }) }
-  return event.type === 'chunk' ? { ...place, type: 'chunk', value: parseJson(event.json) } : { ...place, type: 'retry' }
+  return event.type === 'chunk' ? withJson({ ...place, type: 'chunk', value: parseJson(event.json) }) : { ...place, type: 'retry' }
 }
 
 /** Throws `SERIALIZATION_FAILED`. `owner` names the job or run. */

@@ -76,7 +76,7 @@ const TIMEOUT_MAX_MS = 2 ** 31 - 1
 const CLAIM_LOCK_TIMEOUT_MS = 1000
 
 /** The advisory lock that serializes table creation: "tidemark" in ASCII. Concurrent `CREATE TABLE IF NOT EXISTS` statements can fail. */
-const CREATION_LOCK = 0x746964656d61726bn
+export const CREATION_LOCK = 0x746964656d61726bn
 
 /** Creates an offset store on a connection pool. The application still owns the pool and ends it. */
 export function postgresOffsets<Client extends PostgresClient = PostgresClient>(
@@ -184,11 +184,14 @@ class PostgresTable<Client extends PostgresClient> implements OffsetTable {
     try {
       return await this.#pool.connect()
     } catch (error) {
-      // An error without a SQLSTATE comes from the network. One with a SQLSTATE, such as a wrong password, comes from the server.
-      const isTransient = stateOf(error) === undefined || transientCauseOf(error) !== undefined
-      throw databaseError('PostgreSQL', error, isTransient && this.#pool.ending !== true)
+      throw databaseError('PostgreSQL', error, mayConnectLater(this.#pool, error))
     }
   }
+}
+
+/** An error without a SQLSTATE comes from the network. One with a SQLSTATE, such as a wrong password, comes from the server. */
+export function mayConnectLater(pool: Pick<PostgresPool, 'ending'>, error: unknown): boolean {
+  return (stateOf(error) === undefined || transientCauseOf(error) !== undefined) && pool.ending !== true
 }
 
 /** Observes the errors of a checked-out client, including those that the application catches or replaces with its own. */

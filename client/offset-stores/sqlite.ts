@@ -116,7 +116,7 @@ class SqliteTable implements OffsetTable {
       this.#db.exec('COMMIT')
       return result
     } catch (error) {
-      this.#rollBack()
+      rollBack(this.#db)
       if (error instanceof StoreError || error instanceof Reject) throw error
       if (reasonOf(error).includes('no transaction is active')) throw endedTransactionError()
       throw failureOf(error) ?? (isOwnStatement ? databaseError('SQLite', error, false) : error)
@@ -134,13 +134,13 @@ class SqliteTable implements OffsetTable {
       throw failureOf(error) ?? databaseError('SQLite', error, isNested)
     }
   }
+}
 
-  #rollBack(): void {
-    try {
-      this.#db.exec('ROLLBACK')
-    } catch {
-      // Some errors roll the transaction back automatically.
-    }
+export function rollBack(db: SqliteDatabase): void {
+  try {
+    db.exec('ROLLBACK')
+  } catch {
+    // Some errors roll the transaction back automatically.
   }
 }
 
@@ -170,7 +170,7 @@ const FAILURES = [
 ]
 
 /** Finds a failure of the database in an error or its causes. `node:sqlite` reports result codes as numbers, and better-sqlite3 as names. */
-function failureOf(error: unknown): StoreError | undefined {
+export function failureOf(error: unknown): StoreError | undefined {
   for (const cause of causesOf(error)) {
     const { code, errcode } = cause
     const failure =

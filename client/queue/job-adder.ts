@@ -53,6 +53,10 @@ const ALTERNATIVES: Readonly<Record<string, string>> = {
   backoff: 'use the retry option of work',
 }
 
+export function checkAddOptions(options: AddOptions): void {
+  checkKnown(options, KNOWN, 'add', ALTERNATIVES)
+}
+
 export interface AdderHost {
   /** The queue's `deliveryTimeout`, if it has one. */
   readonly deliveryTimeout?: Duration | undefined
@@ -106,6 +110,10 @@ export class JobAdder {
     this.#host = host
   }
 
+  get target(): { readonly topic: TopicRef<unknown, unknown>; readonly group: string } {
+    return { topic: this.#ref, group: this.#group }
+  }
+
   async add(value: unknown, options: AddOptions<unknown>, extra: readonly unknown[]): Promise<string> {
     const entry = this.#entryOf(value, options, extra, undefined)
     const topic = this.#ref.name
@@ -136,7 +144,7 @@ export class JobAdder {
     try {
       if (extra.length > 0 || typeof options !== 'object')
         throw new TidemarkError('USAGE', 'add takes a value and options; jobs have no name')
-      checkKnown(options, KNOWN, 'add', ALTERNATIVES)
+      checkAddOptions(options)
       const { key, headers, partition } = options
       const nowMs = this.#client.runtime.clock.now()
       const given = { key, value, headers, partition } as OutgoingRecord<unknown, unknown>

@@ -200,7 +200,7 @@ export class JobClient<Result> {
       if (event.type !== 'end') yield itemOf(event)
       else {
         const { state, reason, result } = await this.#decode(queue.partition, event.outcome.message, checked.id)
-        yield { id: event.id, type: 'end', state, reason, result }
+        yield withJson({ id: event.id, type: 'end', state, reason, result })
       }
     }
   }

@@ -52,9 +52,9 @@ export class TransactionRunner {
     client.closed.addEventListener('abort', () => this.#stop(), { once: true })
   }
 
-  /** Creates a buffer for `commit`. It never uses the network, and fails with `LIMIT_EXCEEDED` beyond the default `bufferBytes`. */
-  createBuffer(): TransactionBuffer {
-    return new TransactionBuffer(this.#parts.client, SETTINGS.bufferBytes)
+  /** Creates a buffer for `commit`. It never uses the network, and fails with `LIMIT_EXCEEDED` beyond `limitBytes`. */
+  createBuffer(limitBytes: number = SETTINGS.bufferBytes): TransactionBuffer {
+    return new TransactionBuffer(this.#parts.client, limitBytes)
   }
 
   /**

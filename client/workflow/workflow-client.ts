@@ -122,7 +122,7 @@ export class WorkflowClient<Input extends CodecOption, Result extends CodecOptio
       if (event.type !== 'end') yield itemOf(event)
       else {
         const { state, error } = event.outcome
-        yield { id: event.id, type: 'end', state, reason: error?.message ?? '', result: await this.#resultOf(id, event.outcome) }
+        yield withJson({ id: event.id, type: 'end', state, reason: error?.message ?? '', result: await this.#resultOf(id, event.outcome) })
       }
     }
   }

@@ -482,6 +482,33 @@ groups:
           summary: "Workflow {{ $labels.workflow }} has failed runs that must be retried or cancelled."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#stuck-workflow"
 
+      - alert: TidemarkOutboxStalled
+        expr: max by (cluster, group) (tidemark_outbox_lag_seconds + tidemark_outbox_last_report_seconds) > 300
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The outbox of group {{ $labels.group }} is not being published."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#stuck-outbox"
+
+      - alert: TidemarkOutboxRowsRefused
+        expr: max by (cluster, group) (tidemark_outbox_refused_rows) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The outbox of group {{ $labels.group }} has refused rows that must be retried or dropped."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#stuck-outbox"
+
+      - alert: TidemarkProcessorLateRecords
+        expr: sum by (cluster, group) (delta(tidemark_processor_late_records[15m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Processor {{ $labels.group }} has set late records aside."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#late-records"
+
       - alert: TidemarkRouteBlocked
         expr: max by (cluster, route) (tidemark_route_blocked) == 1
         for: 5m

@@ -3,6 +3,7 @@ import { registerHooks } from 'node:module'
 
 const SOURCES = new Map([
   ['tidemark', import.meta.resolve('../../client/index.ts')],
+  ['tidemark/streams', import.meta.resolve('../../client/streams/index.ts')],
   ['tidemark/schemas', import.meta.resolve('../../client/schemas/index.ts')],
   ['tidemark/testing', import.meta.resolve('../../testing/index.ts')],
 ])

@@ -225,6 +225,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.PartitionOffset.gaps": "Set for the latest offset of a partition in which a restore has skipped offsets.",
  "tidemark.v1.PartitionOffset.held_back_ms": "For the latest offset of a partition that has had transactions: an upper bound on how long an open transaction has held back acknowledged records of other producers, in milliseconds. 0 if it holds back none. Older nodes omit it.",
  "tidemark.v1.PartitionOffset.tombstones": "Set for the latest offset of a compacted partition. Older nodes omit it.",
+ "tidemark.v1.PartitionOffset.advanced_ms": "Set by a test node: how far its clock has been advanced.",
  "tidemark.v1.TombstoneOffsets": "How far a replica's compaction has processed tombstones. A reader can use it to check that it has missed no deletion.",
  "tidemark.v1.TombstoneOffsets.applied_below": "The records that the tombstones below this offset delete have been removed.",
  "tidemark.v1.TombstoneOffsets.expired_below": "No tombstone at or above this offset has been removed.",

@@ -144,7 +144,7 @@ function isTime(expires: Duration | Date): boolean {
   return typeof expires === 'object' ? expires !== null : /^\d{4}-/.test(String(expires))
 }
 
-function expiryOf(expires: Duration | Date, nowMs: number): number {
+export function expiryOf(expires: Duration | Date, nowMs: number): number {
   const expiresMs = isTime(expires) ? parseTime(expires, nowMs) : nowMs + parseDuration(expires as Duration, 'expires')
   if (expiresMs - nowMs > DELAY_MAX_MS) throw invalid('expires is more than ten years from now; a number is a duration, not a time')
   return Math.ceil(expiresMs)

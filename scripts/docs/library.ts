@@ -25,6 +25,8 @@ const SUBJECTS: readonly Subject[] = [
   { file: 'workflows.md', title: 'Workflows', pattern: /^(client|protocol)\/(workflows?|journals)\// },
   { file: 'queues.md', title: 'Queues and workers', pattern: /^(client\/queue|protocol\/jobs)\// },
   { file: 'transactions.md', title: 'Transactions', pattern: /^client\/transactions\// },
+  { file: 'outbox.md', title: 'Outbox', pattern: /^client\/outbox\// },
+  { file: 'processors.md', title: 'Processors, windows and joins', pattern: /^client\/(processor|streams)\// },
   { file: 'tables.md', title: 'Tables', pattern: /^client\/table\// },
   { file: 'tracing.md', title: 'Tracing', pattern: /^client\/tracing\// },
   { file: 'admin.md', title: 'Admin: topics and cluster', pattern: /^client\/admin\// },

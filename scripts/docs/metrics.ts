@@ -75,6 +75,12 @@ Each node reports the mirrored partitions that it leads.`,
   workflows: `## Workflows
 
 Each node reports the runs that it coordinates.`,
+  outboxes: `## Outboxes
+
+The coordinator of a relay's group reports what the relay has last committed.`,
+  processors: `## Processors
+
+The coordinator of a processor's group reports what it has last committed. Its lag is that of the group.`,
   routes: `## Routes
 
 Each node reports the partitions that it has copied since it started. The lag of a route is that of its [group](#consumer-groups).`,

@@ -5,7 +5,7 @@ import type { OutputChunk } from 'rolldown'
 import { root } from '../tools.ts'
 import { licensesOf, output, packageOf, reachable } from './bundle.ts'
 import { writeDeclarations } from './declarations.ts'
-import { CLIENT, SCHEMAS, THREAD_MAIN } from './library.ts'
+import { CLIENT, SCHEMAS, STREAMS, THREAD_MAIN } from './library.ts'
 
 const NAME = 'tidemark-client'
 
@@ -21,9 +21,9 @@ export function buildClientPackage(library: readonly OutputChunk[]): void {
       requiredBy(file).flatMap((id) => (id.startsWith('.') ? [posix.join(file, '..', id)] : [])),
     )
   const packagesOf = (files: ReadonlySet<string>): Set<string> => new Set([...files].flatMap(requiredBy).map(packageOf))
-  const files = filesOf(CLIENT, SCHEMAS)
+  const files = filesOf(CLIENT, SCHEMAS, STREAMS)
   for (const file of files) cpSync(join(output, file), join(dist, file))
-  writeDeclarations([CLIENT, SCHEMAS], dist)
+  writeDeclarations([CLIENT, SCHEMAS, STREAMS], dist)
   writeFileSync(join(dist, 'library/licenses.txt'), licensesOf(library.filter(({ fileName }) => files.has(fileName))))
   cpSync(join(root, 'LICENSE'), join(directory, 'LICENSE'))
   cpSync(join(import.meta.dirname, 'client-readme.md'), join(directory, 'README.md'))
@@ -41,8 +41,13 @@ function manifestOf(required: ReadonlySet<string>, optional: ReadonlySet<string>
     name: NAME,
     description: 'The client library of tidemark, without the server, native add-ons or install scripts.',
     ...Object.fromEntries(inherited.map((field) => [field, full[field]])),
-    typesVersions: { '*': { schemas: full.typesVersions['*'].schemas } },
-    exports: { '.': full.exports['.'], './schemas': full.exports['./schemas'], './package.json': './package.json' },
+    typesVersions: { '*': { schemas: full.typesVersions['*'].schemas, streams: full.typesVersions['*'].streams } },
+    exports: {
+      '.': full.exports['.'],
+      './schemas': full.exports['./schemas'],
+      './streams': full.exports['./streams'],
+      './package.json': './package.json',
+    },
     dependencies: Object.fromEntries(versionsOf(required)),
     peerDependencies: Object.fromEntries(versionsOf(optional)),
     peerDependenciesMeta: Object.fromEntries(versionsOf(optional).map(([name]) => [name, { optional: true }])),

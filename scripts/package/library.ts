@@ -13,13 +13,14 @@ import { REAL_TIMERS, USE_REAL_TIMERS } from './real-timers.ts'
 
 export const CLIENT = 'client/index'
 export const SCHEMAS = 'client/schemas/index'
+export const STREAMS = 'client/streams/index'
 export const TESTING = 'testing/index'
 /** The entry point of handler threads. It stays an ES module, because it imports the application's handler. */
 export const THREAD_MAIN = 'library/thread-main.js'
 /** The entry point through which the server loads the library's copy of grpc-js. */
 export const GRPC = 'library/grpc-js'
 const VERSION_CHECK = 'runtime/node-prerequisites'
-const ENTRIES = [CLIENT, SCHEMAS, TESTING]
+const ENTRIES = [CLIENT, SCHEMAS, STREAMS, TESTING]
 
 export const PORTABLE_REQUIRES: Plugin = {
   name: 'portable-requires',
@@ -47,7 +48,7 @@ const OPTIONAL_REQUIRES: Plugin = {
 
 export async function buildLibrary(): Promise<OutputChunk[]> {
   const chunks = await bundle({
-    entries: [CLIENT, SCHEMAS, VERSION_CHECK, REAL_TIMERS],
+    entries: [CLIENT, SCHEMAS, STREAMS, VERSION_CHECK, REAL_TIMERS],
     renamed: { [GRPC]: '@grpc/grpc-js' },
     directory: 'library',
     plugins: [USE_REAL_TIMERS, PORTABLE_REQUIRES, OPTIONAL_REQUIRES],
@@ -57,7 +58,7 @@ export async function buildLibrary(): Promise<OutputChunk[]> {
       { name: 'transport', priority: 1, test: loadedBy(['client/transport/grpc-transport']) },
     ],
   })
-  writeEsModules([CLIENT, SCHEMAS], chunks)
+  writeEsModules([CLIENT, SCHEMAS, STREAMS], chunks)
   cpSync(join(compiled, 'client/queue/threads/thread-main.js'), join(output, THREAD_MAIN))
   cpSync(join(compiled, 'client/queue/threads/copies.js'), join(output, 'library/copies.js'))
   writeDeclarations(ENTRIES, output)

@@ -16,7 +16,7 @@ export function checkReadme(module: string, readme: string | undefined): Finding
 }
 
 /** The package entry points, which are the only barrel files allowed. */
-const ENTRIES = new Set(['client/index.ts', 'client/schemas/index.ts', 'testing/index.ts'])
+const ENTRIES = new Set(['client/index.ts', 'client/schemas/index.ts', 'client/streams/index.ts', 'testing/index.ts'])
 
 export function checkBarrel(path: string): Finding[] {
   if (!/(^|\/)index\.[cm]?[jt]s$/.test(path) || ENTRIES.has(path)) return []

@@ -52,11 +52,8 @@ const OUTPUTS: Readonly<Record<string, readonly (string | RegExp)[]>> = {
   ],
   clicks: [
     'Sent 180 clicks',
-    'The consumer starts with 0 clicks counted',
-    'The consumer was killed by SIGKILL',
-    'The consumer starts with 99 clicks counted',
-    'The consumer exited with status 0',
-    ...[1, 2, 3].flatMap(() => [/^ {2}[\d-]{10}T\d\d:\d\d Home +45$/, /^ {2}[\d-]{10}T\d\d:\d\d Pricing 15$/]),
+    'The processor was killed by SIGKILL',
+    ...[1, 2, 3].flatMap(() => [/^ {2}[\d-]{10}T\d\d:\d\d \/pricing 15$/, /^ {2}[\d-]{10}T\d\d:\d\d \/ +45$/]),
     'Total: 180',
   ],
   orders: ['Version 2 reads 1 x lamp', 'Version 2 reads 4 x chair', 'Version 3 is refused: INCOMPATIBLE_SCHEMA'],

@@ -39,6 +39,7 @@ it('the examples of the documentation compile', () => {
         noUnusedLocals: false,
         paths: {
           tidemark: [join(root, 'client/index.ts')],
+          'tidemark/streams': [join(root, 'client/streams/index.ts')],
           'tidemark/schemas': [join(root, 'client/schemas/index.ts')],
           'tidemark/testing': [join(root, 'testing/index.ts')],
         },

@@ -130,6 +130,7 @@ function importingSources(program: string): string {
   const source = (path: string): string => `from '${pathToFileURL(join(ROOT, path)).href}'`
   return program
     .replace("from 'tidemark'", source('client/index.ts'))
+    .replace("from 'tidemark/streams'", source('client/streams/index.ts'))
     .replace("from 'tidemark/schemas'", source('client/schemas/index.ts'))
     .replace("from 'tidemark/testing'", source('testing/index.ts'))
 }

@@ -744,6 +744,51 @@ tests:
               summary: Workflow order has failed runs that must be retried or cancelled.
               runbook_url: docs/operations/application-alerts.md#stuck-workflow
 
+  - name: an outbox is stuck, and a processor gets late records
+    interval: 1m
+    input_series:
+      - series: 'tidemark_outbox_lag_seconds{cluster="a", instance="n1", group="bad"}'
+        values: 0x9
+      - series: 'tidemark_outbox_last_report_seconds{cluster="a", instance="n1", group="bad"}'
+        values: 301x9
+      - series: 'tidemark_outbox_refused_rows{cluster="a", instance="n1", group="bad"}'
+        values: 1x9
+      - series: 'tidemark_processor_late_records{cluster="a", instance="n1", group="bad", partition="0"}'
+        values: 0+1x9
+      - series: 'tidemark_outbox_lag_seconds{cluster="a", instance="n1", group="good"}'
+        values: 1x9
+      - series: 'tidemark_outbox_last_report_seconds{cluster="a", instance="n1", group="good"}'
+        values: 5x9
+      - series: 'tidemark_outbox_refused_rows{cluster="a", instance="n1", group="good"}'
+        values: 0x9
+      - series: 'tidemark_processor_late_records{cluster="a", instance="n1", group="good", partition="0"}'
+        values: 7x9
+    alert_rule_test:
+      - { alertname: TidemarkOutboxStalled, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkOutboxStalled
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, group: bad }
+            exp_annotations:
+              summary: The outbox of group bad is not being published.
+              runbook_url: docs/operations/application-alerts.md#stuck-outbox
+      - { alertname: TidemarkOutboxRowsRefused, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkOutboxRowsRefused
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, group: bad }
+            exp_annotations:
+              summary: The outbox of group bad has refused rows that must be retried or dropped.
+              runbook_url: docs/operations/application-alerts.md#stuck-outbox
+      - { alertname: TidemarkProcessorLateRecords, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkProcessorLateRecords
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, group: bad }
+            exp_annotations:
+              summary: Processor bad has set late records aside.
+              runbook_url: docs/operations/application-alerts.md#late-records
+
   - name: a route is blocked on one node
     interval: 1m
     input_series:

@@ -178,7 +178,7 @@ async function useDeliveries({ admin }: Tidemark): Promise<void> {
 
 async function useWorkflows(tm: Tidemark, { queue }: Handles, collect: Collect): Promise<void> {
   const flow = tm.workflow(workflow('order'))
-  void flow.work((input, run) => run.step('a', () => [run.write(input), input]))
+  void flow.work((input, run) => run.step('a', () => run.write(input)).then(() => input))
   const id = await flow.start(2n ** 60n)
   await flow.result(id)
   collect([await flow.status(id), await flow.history(id), await Array.fromAsync(flow.list()), await Array.fromAsync(flow.output(id))])

@@ -357,7 +357,11 @@ export interface PartitionOffset {
     | number
     | undefined;
   /** Set for the latest offset of a compacted partition. Older nodes omit it. */
-  tombstones?: TombstoneOffsets | undefined;
+  tombstones?:
+    | TombstoneOffsets
+    | undefined;
+  /** Set by a test node: how far its clock has been advanced. */
+  advancedMs?: number | undefined;
 }
 
 /** How far a replica's compaction has processed tombstones. A reader can use it to check that it has missed no deletion. */
@@ -1930,6 +1934,7 @@ function createBasePartitionOffset(): PartitionOffset {
     gaps: undefined,
     heldBackMs: undefined,
     tombstones: undefined,
+    advancedMs: undefined,
   };
 }
 
@@ -1970,6 +1975,9 @@ export const PartitionOffset: MessageFns<PartitionOffset> = {
     }
     if (message.tombstones !== undefined) {
       TombstoneOffsets.encode(message.tombstones, writer.uint32(98).fork()).join();
+    }
+    if (message.advancedMs !== undefined) {
+      writer.uint32(104).uint64(message.advancedMs);
     }
     return writer;
   },
@@ -2081,6 +2089,14 @@ export const PartitionOffset: MessageFns<PartitionOffset> = {
             }
 
             message.tombstones = TombstoneOffsets.decode(reader, reader.uint32());
+            continue;
+          }
+          case 13: {
+            if (tag !== 104) {
+              break;
+            }
+
+            message.advancedMs = longToNumber(reader.uint64());
             continue;
           }
         }

@@ -1,0 +1,160 @@
+/**
+ * The state of one partition as entries, with the changes since the last commit. A key's state, each of its timers and each of its windows is
+ * one entry, so that changing one costs the same however many others there are.
+ *
+ * The id of an entry is its key in base64url, a space, and a *slot*, whose first letter is its kind.
+ */
+import type { Entry, StateFile } from './state-file.ts'
+
+/** A synchronous codec. */
+export interface EntryCodec<T> {
+  encode(value: T): Buffer
+  decode(bytes: Buffer): T
+}
+
+/** A decoded entry. A value that changes many times between two commits is encoded once. */
+interface Cell {
+  readonly id: string
+  value: unknown
+  dueMs: number | null
+  /** Undefined unless the file lacks the value. */
+  codec: EntryCodec<unknown> | undefined
+}
+
+const BYTES: EntryCodec<Buffer> = { encode: (bytes) => bytes, decode: (bytes) => bytes }
+
+/** The approximate memory use of an entry beside its bytes. */
+const ENTRY_BYTES = 300
+
+export class Entries {
+  /** No entry is due before this time. */
+  nextDueMs: number
+  /** The approximate memory use of the changes and the decoded entries. */
+  memoryBytes = 0
+  readonly #file: StateFile
+  #cells = new Map<string, Cell>()
+  #unwritten: Cell[] = []
+  #changes = new Map<string, Omit<Entry, 'bytes'> & { readonly bytes: Buffer | null }>()
+
+  constructor(file: StateFile) {
+    this.#file = file
+    this.nextDueMs = file.firstDue()?.dueMs ?? Number.POSITIVE_INFINITY
+  }
+
+  get<T>(id: string, codec: EntryCodec<T>): T | undefined {
+    const cell = this.#cells.get(id)
+    if (cell !== undefined) return cell.value as T | undefined
+    const bytes = this.#file.get(id)
+    const value = bytes && codec.decode(bytes)
+    this.memoryBytes += bytes?.length ?? 0
+    this.#addCell(id).value = value
+    return value
+  }
+
+  /** Undefined deletes the entry. */
+  set<T>(id: string, value: T | undefined, codec: EntryCodec<T>, dueMs: number | null): void {
+    const cell = this.#cells.get(id) ?? this.#addCell(id)
+    if (cell.codec === undefined) this.#unwritten.push(cell)
+    cell.value = value
+    cell.dueMs = dueMs
+    cell.codec = codec
+    if (codec === BYTES) this.memoryBytes += (value as Buffer | undefined)?.length ?? 0
+    if (dueMs !== null && dueMs < this.nextDueMs) this.nextDueMs = dueMs
+  }
+
+  range(from: string, to: string, limit: number): Entry[] {
+    this.#write()
+    return this.#file.range(from, to, limit)
+  }
+
+  /** Removes and returns the first entry that is due at `watermarkMs`. */
+  takeDue(watermarkMs: number): Entry | undefined {
+    if (watermarkMs < this.nextDueMs) return undefined
+    this.#write()
+    const first = this.#file.firstDue()
+    this.nextDueMs = first?.dueMs ?? Number.POSITIVE_INFINITY
+    if (first === undefined || watermarkMs < this.nextDueMs) return undefined
+    this.set(first.id, undefined, BYTES, null)
+    return first
+  }
+
+  /** Writes the changes to the file, and returns the last one of each entry. */
+  takeChanges(): Iterable<Omit<Entry, 'bytes'> & { readonly bytes: Buffer | null }> {
+    this.#write()
+    const changes = this.#changes
+    this.#changes = new Map()
+    this.#cells = new Map()
+    this.memoryBytes = 0
+    return changes.values()
+  }
+
+  #addCell(id: string): Cell {
+    const cell: Cell = { id, value: undefined, dueMs: null, codec: undefined }
+    this.#cells.set(id, cell)
+    this.memoryBytes += ENTRY_BYTES + id.length
+    return cell
+  }
+
+  #write(): void {
+    for (const cell of this.#unwritten.splice(0)) {
+      const { id, dueMs, value, codec } = cell
+      const bytes = value === undefined ? null : (codec as EntryCodec<unknown>).encode(value)
+      cell.codec = undefined
+      this.#file.put(id, dueMs, bytes)
+      this.#changes.set(id, { id, dueMs, bytes })
+    }
+  }
+}
+
+/** What the entries of a key need from their processor. */
+export interface EntryCodecs {
+  /** The codec of the option `state`. */
+  readonly state: EntryCodec<unknown>
+  /** Decodes a value of an input. */
+  readonly inputValue: (topic: string, bytes: Buffer) => unknown
+}
+
+/** The entries of one key, by slot. Read a slot either as bytes or as a value, not as both. */
+export class KeyEntries {
+  readonly codecs: EntryCodecs
+  readonly #entries: Entries
+  readonly #prefix: string
+
+  constructor(entries: Entries, prefix: string, codecs: EntryCodecs) {
+    this.#entries = entries
+    this.#prefix = prefix
+    this.codecs = codecs
+  }
+
+  getValue(slot: string): unknown {
+    return this.#entries.get(this.#prefix + slot, this.codecs.state)
+  }
+
+  setValue(slot: string, value: unknown, dueMs: number): void {
+    this.#entries.set(this.#prefix + slot, value, this.codecs.state, dueMs)
+  }
+
+  getBytes(slot: string): Buffer | undefined {
+    return this.#entries.get(this.#prefix + slot, BYTES)
+  }
+
+  setBytes(slot: string, bytes: Buffer | undefined, dueMs: number | null = null): void {
+    this.#entries.set(this.#prefix + slot, bytes, BYTES, dueMs)
+  }
+
+  /** The first entries whose slots are at least `from` and below `to`. */
+  range(from: string, to: string, limit = -1): { readonly slot: string; readonly dueMs: number | null; readonly bytes: Buffer }[] {
+    const prefix = this.#prefix
+    return this.#entries.range(prefix + from, prefix + to, limit).map(({ id, ...rest }) => ({ ...rest, slot: id.slice(prefix.length) }))
+  }
+}
+
+/** Records without a key share the prefix `*`. */
+export function prefixOf(key: Buffer | null): string {
+  return `${key === null ? '*' : key.toString('base64url')} `
+}
+
+export function parseId(id: string): { readonly prefix: string; readonly key: Buffer | null; readonly slot: string } {
+  const end = id.indexOf(' ')
+  return { prefix: id.slice(0, end + 1), key: id[0] === '*' ? null : Buffer.from(id.slice(0, end), 'base64url'), slot: id.slice(end + 1) }
+}

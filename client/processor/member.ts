@@ -1,0 +1,204 @@
+/** Runs the tasks of one group member in rounds. A round processes records for a short time, and commits all its tasks in one transaction. */
+import { TidemarkError } from '../../protocol/errors.ts'
+import { backoffMs, sleep } from '../../protocol/retry.ts'
+import type { PartitionFetch } from '../consumer/partition-fetch.ts'
+import { isFencing } from '../group/commits.ts'
+import { OffsetEnlistment } from '../group/offset-enlistment.ts'
+import type { GroupSession } from '../group/session.ts'
+import { isSchemaMissing } from '../serialization.ts'
+import { isTransientFailure } from '../transactions/transient-errors.ts'
+import type { Message } from '../types.ts'
+import { type Input, PROBE_INTERVAL_MS } from './inputs.ts'
+import { checkPartitionCount } from './plan.ts'
+import { isDamage } from './state-file.ts'
+import { Task, type TaskParts } from './task.ts'
+import type { ProcessorPartition } from './types.ts'
+
+/** A round ends after this time, or once its changes use this much memory. */
+const ROUND_MS = 100
+const ROUND_BYTES = 16 * 1024 * 1024
+
+export class Member {
+  readonly #parts: TaskParts
+  readonly #session: GroupSession<unknown, unknown>
+  readonly #stopping: AbortSignal
+  readonly #tasks = new Map<number, Task>()
+  /** The inputs of the tasks that are ready. */
+  readonly #inputs = new Map<PartitionFetch | undefined, { readonly task: Task; readonly input: Input }>()
+  /** By partition, the record whose handler has failed. The work before it is repeated and committed, and then it is tried once more. */
+  readonly #barriers = new Map<number, Message<unknown, unknown>>()
+  #roundEndMs: number | undefined
+  #failureCount = 0
+  #isWoken = true
+
+  constructor(parts: Omit<TaskParts, 'wake'>, stopping: AbortSignal) {
+    this.#parts = { ...parts, wake: () => this.wake() }
+    this.#session = parts.session
+    this.#stopping = stopping
+  }
+
+  readonly wake = (): void => {
+    this.#isWoken = true
+    this.#session.reader.wake()
+  }
+
+  get partitions(): ProcessorPartition[] {
+    return Array.from(this.#tasks.values(), ({ view }) => view).sort((a, b) => a.partition - b.partition)
+  }
+
+  async run(): Promise<void> {
+    const ticker = this.#parts.plan.client.runtime.timers.every(PROBE_INTERVAL_MS, this.wake)
+    this.#stopping.addEventListener('abort', this.wake)
+    try {
+      while (!this.#stopping.aborted && (await this.#turn()));
+      await this.#commit()
+    } catch (error) {
+      // The other tasks have whole records only.
+      await this.#commit().catch(() => {})
+      throw error
+    } finally {
+      ticker.cancel()
+      for (const task of this.#tasks.values()) this.#close(task)
+    }
+  }
+
+  /** Processes one batch, or whatever else is due. Returns false once the session has closed. */
+  async #turn(): Promise<boolean> {
+    const { reader } = this.#session
+    if (this.#isWoken) {
+      this.#isWoken = false
+      if (this.#tasks.values().some(({ isAssigned }) => !isAssigned)) await this.#commit()
+      this.#followAssignment()
+      for (const task of [...this.#tasks.values()]) await this.#process(task)
+    }
+    const canAccept = (fetch: PartitionFetch): boolean => this.#inputs.has(fetch) && this.#inputs.get(fetch)?.input.batch === undefined
+    const taken = await reader.next(() => this.#isWoken || this.#roundEndMs !== undefined, { canAccept, joins: true })
+    const { task, input } = this.#inputs.get(taken?.partition) ?? {}
+    if (taken === undefined) await this.#commit()
+    else if (task !== undefined && input !== undefined && this.#session.isCurrent(taken)) {
+      task.inputs.add(input, taken)
+      await this.#process(task)
+    }
+    return !reader.isClosed
+  }
+
+  #followAssignment(): void {
+    const { inputs, changelog } = this.#parts.plan
+    for (const task of this.#tasks.values()) if (!task.isAssigned) this.#close(task)
+    const reading = [...this.#session.assigned].filter(({ state }) => state === 'reading')
+    for (const [partition, assigned] of Map.groupBy(reading, (one) => one.partition)) {
+      if (assigned.length < inputs.length || this.#tasks.has(partition)) continue
+      if (partition >= changelog.partitions.length) return void this.#checkInputs().catch((error: unknown) => this.#session.fail(error))
+      const task = new Task(
+        this.#parts,
+        assigned.sort((a, b) => inputs.indexOf(a.topic) - inputs.indexOf(b.topic)),
+      )
+      this.#tasks.set(partition, task)
+      void this.#load(task)
+    }
+  }
+
+  async #load(task: Task): Promise<void> {
+    try {
+      await task.load()
+      for (const input of task.inputs.all) this.#inputs.set(input.assigned.fetch, { task, input })
+      this.wake()
+    } catch (error) {
+      if (task.isClosed || !task.isAssigned) return this.#close(task)
+      this.#close(task, error)
+      if (!isDamage(error) && !isPassing(error)) this.#session.fail(error)
+      else this.#warn(`cannot restore partition ${task.partition} yet`, error)
+    }
+  }
+
+  /** Takes the steps that a task can take now, and commits whenever the round is over. */
+  async #process(task: Task): Promise<void> {
+    const { slice, runtime } = this.#parts.plan.client
+    const isSpent = slice.sampler()
+    for (let hasMore = true; hasMore && task.isReady && task.isAssigned && !this.#session.reader.isHeld && !this.#stopping.aborted;) {
+      const barrier = this.#barriers.get(task.partition)
+      try {
+        task.readClocks()
+        do {
+          const stepped = task.step(barrier)
+          hasMore = typeof stepped === 'boolean' ? stepped : await stepped
+        } while (hasMore && !isSpent() && task.memoryBytes < ROUND_BYTES)
+      } catch (error) {
+        return this.#onFailure(task, error, barrier)
+      }
+      const nowMs = runtime.clock.monotonic()
+      const { hasChanges } = task
+      task.hold(hasChanges)
+      if (hasChanges) this.#roundEndMs ??= nowMs + ROUND_MS
+      const mayBeAtBarrier = barrier !== undefined && !hasMore && hasChanges
+      if (mayBeAtBarrier || nowMs >= (this.#roundEndMs ?? Number.POSITIVE_INFINITY) || this.#memoryBytes() >= ROUND_BYTES)
+        await this.#commit()
+      else if (hasMore) await slice.next()
+      hasMore ||= mayBeAtBarrier
+    }
+  }
+
+  #onFailure(task: Task, error: unknown, barrier: Message<unknown, unknown> | undefined): void {
+    const { current, partition } = task
+    // A record without a valid time has changed nothing.
+    if (current === undefined && TidemarkError.is(error) && error.code === 'INVALID_TIMESTAMP' && error.offset !== undefined) throw error
+    this.#close(task, error)
+    if (isDamage(error) || isSchemaMissing(error)) return this.#warn(`restarts partition ${partition}`, error)
+    if (current === undefined || (current.offset === barrier?.offset && current.topic === barrier.topic)) throw error
+    this.#barriers.set(partition, current)
+    this.#isWoken = true
+  }
+
+  async #commit(): Promise<void> {
+    const { plan, runner } = this.#parts
+    const { random, timers } = plan.client.runtime
+    const tasks = [...this.#tasks.values()].filter((task) => task.hasChanges && task.mayCommit)
+    this.#roundEndMs = undefined
+    if (tasks.length === 0) return
+    try {
+      const buffers = await Promise.all(tasks.map((task) => task.prepare()))
+      const offsets = Object.assign(new OffsetEnlistment(this.#session.calls.group, this.#session.commits), {
+        admit: () => this.#checkInputs(),
+      })
+      for (const task of tasks) task.enlist(offsets)
+      await runner.commit(buffers, [offsets])
+      for (const task of tasks) task.onCommitted()
+      this.#failureCount = 0
+    } catch (error) {
+      for (const task of tasks) this.#close(task, error)
+      if (!isDamage(error) && !isPassing(error)) throw error
+      this.#warn('repeats its uncommitted work', error)
+      await sleep(backoffMs(++this.#failureCount, random), timers, this.#stopping).catch(() => {})
+      this.#isWoken = true
+    }
+  }
+
+  async #checkInputs(): Promise<void> {
+    const { client, inputs, changelog } = this.#parts.plan
+    const [current, ...infos] = await Promise.all([changelog.name, ...inputs].map((name) => client.refresh(name)))
+    if (!current?.topicId.equals(changelog.topicId))
+      throw new TidemarkError('USAGE', `topic ${changelog.name} was replaced while it was in use`)
+    for (const info of infos) checkPartitionCount(info, changelog)
+  }
+
+  #memoryBytes(): number {
+    return this.#tasks.values().reduce((sum, task) => sum + (task.isReady ? task.memoryBytes : 0), 0)
+  }
+
+  #close(task: Task, error?: unknown): void {
+    task.close(error)
+    if (this.#tasks.get(task.partition) !== task) return
+    this.#tasks.delete(task.partition)
+    for (const { assigned } of task.inputs.all) this.#inputs.delete(assigned.fetch)
+  }
+
+  #warn(what: string, error: unknown): void {
+    const { warnings } = this.#parts.plan.client
+    warnings.warn('TIDEMARK_RETRYING', `processor ${this.#session.calls.group}`, `${what}: ${TidemarkError.from(error).message}`)
+  }
+}
+
+function isPassing(error: unknown): boolean {
+  if (!TidemarkError.is(error) || error.code === 'UNKNOWN_TOPIC' || error.code === 'UNKNOWN_TOPIC_ID') return false
+  return isTransientFailure(error) || isFencing(error) || error.outcome === 'indeterminate' || error.code === 'BACKLOG_FULL'
+}

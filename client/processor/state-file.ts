@@ -1,0 +1,127 @@
+/** The local copy of one partition's state, in SQLite. It is only a cache of the changelog, and always has a transaction open. */
+import type { DatabaseSync, StatementSync } from 'node:sqlite'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { reasonOf } from '../reason.ts'
+
+export interface SqliteFiles {
+  open(path: string): DatabaseSync
+  remove(path: string): void
+}
+
+export interface Entry {
+  readonly id: string
+  /** When the entry is passed to a handler. Null if never. */
+  readonly dueMs: number | null
+  readonly bytes: Buffer
+}
+
+const SCHEMA = `
+  PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
+  PRAGMA cache_size = -16384; PRAGMA wal_autocheckpoint = 8192; PRAGMA journal_size_limit = 67108864;
+  BEGIN EXCLUSIVE;
+  CREATE TABLE IF NOT EXISTS entries (id TEXT PRIMARY KEY, dueMs REAL, bytes BLOB) WITHOUT ROWID;
+  CREATE INDEX IF NOT EXISTS due ON entries (dueMs) WHERE dueMs IS NOT NULL`
+
+const STATEMENTS = {
+  get: 'SELECT bytes FROM entries WHERE id = ?',
+  put: 'INSERT INTO entries VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET dueMs = excluded.dueMs, bytes = excluded.bytes',
+  delete: 'DELETE FROM entries WHERE id = ?',
+  range: 'SELECT * FROM entries WHERE id >= ? AND id < ? ORDER BY id LIMIT ?',
+  firstDue: 'SELECT * FROM entries WHERE dueMs IS NOT NULL ORDER BY dueMs, id LIMIT 1',
+  size: 'SELECT (page_count - freelist_count) * page_size AS size FROM pragma_page_count, pragma_freelist_count, pragma_page_size',
+}
+
+const [BUSY, CORRUPT, NOT_A_DATABASE] = [5, 11, 26]
+
+export class StateFile {
+  readonly #files: SqliteFiles
+  readonly #path: string
+  readonly #db: DatabaseSync
+  readonly #statements: Record<keyof typeof STATEMENTS, StatementSync>
+
+  /** Replaces a damaged file. While another process has the file, as a frozen former owner does, it uses a temporary one. */
+  static open(files: SqliteFiles, path: string): StateFile {
+    try {
+      return new StateFile(files, path)
+    } catch (error) {
+      if (resultCodeOf(error) === BUSY) return new StateFile(files, '')
+      if (!isDamage(error)) throw fileError(path, error)
+      files.remove(path)
+      return new StateFile(files, path)
+    }
+  }
+
+  private constructor(files: SqliteFiles, path: string) {
+    this.#files = files
+    this.#path = path
+    this.#db = files.open(path)
+    try {
+      this.#db.exec(SCHEMA)
+      this.#statements = Object.fromEntries(Object.entries(STATEMENTS).map(([name, sql]) => [name, this.#db.prepare(sql)])) as never
+    } catch (error) {
+      this.#db.close()
+      throw error
+    }
+  }
+
+  get sizeBytes(): number {
+    return this.#statements.size.get()?.['size'] as number
+  }
+
+  get(id: string): Buffer | undefined {
+    const row = this.#statements.get.get(id)
+    return row && bufferOf(row['bytes'])
+  }
+
+  /** Null deletes the entry. */
+  put(id: string, dueMs: number | null, bytes: Buffer | null): void {
+    if (bytes === null) this.#statements.delete.run(id)
+    else this.#statements.put.run(id, dueMs, bytes)
+  }
+
+  /** The first entries whose ids are at least `from` and below `to`. A `limit` of -1 selects all. */
+  range(from: string, to: string, limit: number): Entry[] {
+    return this.#statements.range.all(from, to, limit).map(entryOf)
+  }
+
+  firstDue(): Entry | undefined {
+    const row = this.#statements.firstDue.get()
+    return row && entryOf(row)
+  }
+
+  clear(): void {
+    this.#db.exec('DELETE FROM entries')
+  }
+
+  commit(): void {
+    this.#db.exec('COMMIT; BEGIN')
+  }
+
+  /** Discards the changes since the last commit. With an error that shows damage, it deletes the file. */
+  close(error?: unknown): void {
+    if (this.#db.isOpen) this.#db.close()
+    if (isDamage(error) && this.#path !== '') this.#files.remove(this.#path)
+  }
+}
+
+export function isDamage(error: unknown): boolean {
+  return resultCodeOf(error) === CORRUPT || resultCodeOf(error) === NOT_A_DATABASE
+}
+
+function fileError(path: string, cause: unknown): TidemarkError {
+  return new TidemarkError('USAGE', `the state file ${path} cannot be used: ${reasonOf(cause)}; check the option directory`, { cause })
+}
+
+function resultCodeOf(error: unknown): number {
+  return Number((error as { readonly errcode?: number } | undefined)?.errcode) & 0xff
+}
+
+function entryOf({ id, dueMs, bytes }: Record<string, unknown>): Entry {
+  return { id, dueMs, bytes: bufferOf(bytes) } as Entry
+}
+
+/** SQLite may store empty bytes as null. */
+function bufferOf(blob: unknown): Buffer {
+  const { buffer, byteOffset, byteLength } = (blob ?? new Uint8Array()) as Uint8Array
+  return Buffer.from(buffer, byteOffset, byteLength)
+}

@@ -1,0 +1,229 @@
+/** State, timers and time in processors, their errors, and their state files. */
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { json, type ProcessorHandlers, type Tidemark, topic } from '../../../client/index.ts'
+import { isFrom, lookup, sessions, tumbling } from '../../../client/streams/index.ts'
+import { startTidemark } from '../../../testing/index.ts'
+import { Bucket } from '../archive/archive-support.ts'
+import { failureOf, fromAllNodes, times } from '../jobs/job-support.ts'
+import { OPEN_NODE, shareCluster, TOPOLOGIES } from '../topologies.ts'
+
+const HOUR_MS = 3_600_000
+let count = 0
+
+type Handlers = ProcessorHandlers<string, number, unknown>
+
+/** The value of an input record is its event time. */
+async function open(tm: Tidemark, partitions = 1) {
+  const name = `p${count++}`
+  const directory = mkdtempSync(join(tmpdir(), 'tidemark-state-'))
+  const [In, Out] = [topic(name, { key: 'string', value: json<number>() }), topic(`${name}.out`, { key: 'string', value: json() })]
+  for (const one of [In, Out]) await tm.admin.createTopic(one, { partitions })
+  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const read = (from: string, client = tm) =>
+    Array.fromAsync(client.consumer(from, { start: 'earliest', end: 'now' }), ({ key, value }) => `${key}=${value}`)
+  const start = (handlers: Handlers, options: object = {}, client = tm) => {
+    const processor = client.processor(In, { group: name, directory, time: ({ value }) => value, grace: 0, idle: '1h', ...options })
+    onTestFinished(() => processor.close())
+    return { processor, failure: failureOf(processor.run(handlers)) }
+  }
+  /** Counts the records of each key, and sends each count. */
+  const counter: Handlers = {
+    record({ key }, { state, tx }) {
+      state.set(Number(state.get() ?? 0) + 1)
+      return tx.send(Out, { key, value: state.get() })
+    },
+    tombstone: (_, { state }) => state.delete(),
+  }
+  const send = (key: string, value: number | null = 1, client = tm) => client.producer().send(In, { key, value })
+  const until = (records: readonly string[], client = tm) => expect.poll(() => read(Out.name, client)).toEqual(records)
+  const counts = { initial: () => 0, add: (sum: number) => sum + 1, to: Out }
+  return { name, directory, In, Out, read, start, counter, send, until, counts }
+}
+
+const windowOf = (key: string, start: number, end: number, value: number): string => `${key}=${JSON.stringify({ start, end, value })}`
+
+describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  const shared = shareCluster(deploy)
+
+  it('counts each record once, across members and a damaged state file', async () => {
+    const { name, directory, In, Out, start, counter, read } = await open(shared().tm, 3)
+    const send = () =>
+      shared()
+        .tm.producer()
+        .send(
+          In,
+          times(100, (at) => ({ key: `${at % 5}`, value: 1 })),
+        )
+    const until = (total: number) =>
+      expect.poll(async () => (await read(Out.name)).sort()).toEqual(times(total, (at) => `${at % 5}=${Math.floor(at / 5) + 1}`).sort())
+    const first = start(counter).processor
+    await send()
+    await until(100)
+    const second = start(counter).processor
+    await send()
+    await expect.poll(() => [first, second].map((one) => one.partitions().length).sort()).toEqual([1, 2])
+    await until(200)
+    await Promise.all([first.close(), second.close()])
+    for (const partition of '012') writeFileSync(join(directory, `${name}.state`, `${partition}.sqlite`), 'not a database'.repeat(1000))
+    start(counter)
+    await send()
+    await until(300)
+  })
+
+  it('closes the last window of an idle input, and sets a late record aside', async () => {
+    const { name, start, send, until, read, counts } = await open(shared().tm)
+    for (const at of [1000, 1050, 1150, 1010]) await send('a', at)
+    const { processor } = start(tumbling(100, counts), { idle: 100 })
+    await until([windowOf('a', 1000, 1100, 2), windowOf('a', 1100, 1200, 1)])
+    expect(await read(`${name}.late`)).toEqual(['a=1010'])
+    expect(processor.partitions()).toMatchObject([{ partition: 0, late: 1, restoring: undefined }])
+    expect(await fromAllNodes(shared(), '/metrics')).toContain(`tidemark_processor_late_records{group="${name}",partition="0"} 1`)
+  })
+
+  it("is not made late by one key's clock, and merges two sessions with a record that comes last", async () => {
+    const { name, start, send, read, Out, counts } = await open(shared().tm)
+    const now = Date.now()
+    for (const [key, at] of [
+      ['a', now - 30],
+      ['fast', now + 1000 * HOUR_MS],
+      ['a', now - 10],
+      ['a', now - 20],
+    ] as const)
+      await send(key, at)
+    start(sessions(10, { ...counts, merge: (a, b) => a + b }), { idle: 100, grace: 3000 })
+    await expect.poll(() => read(Out.name)).toEqual([windowOf('a', now - 30, now - 10, 3)])
+    expect(await read(`${name}.late`)).toEqual([])
+  })
+
+  it('commits the records before one that fails, and names a record without a valid time', async () => {
+    const { name, start, send, counter, until } = await open(shared().tm)
+    for (const value of [1, 2, 3, 4, -1]) await send('a', value)
+    const failing: Handlers = {
+      async record(message, context) {
+        await counter.record(message, context)
+        if (message.value === 3) throw Object.assign(new Error('three'), { code: 'OWN' })
+      },
+    }
+    expect(await start(failing).failure).toBe('OWN: three')
+    await until(['a=1', 'a=2'])
+    expect(await start(counter).failure).toContain(`INVALID_TIMESTAMP: the record ${name}-0 at offset 4 has no valid time: it is -1`)
+    await until(['a=1', 'a=2', 'a=3', 'a=4'])
+  })
+
+  it('refuses inputs that do not match, and stops when its input grows', async () => {
+    const { tm } = shared()
+    const { name, In, directory, start, send, counter, until } = await open(tm)
+    const other = (await open(tm, 2)).In
+    expect(await failureOf(tm.processor([In, other], { group: name, directory }).run(counter))).toContain(`${other.name} has 2 partitions`)
+    const { failure } = start(counter)
+    await send('a')
+    await until(['a=1'])
+    await tm.admin.growTopic(name, 2)
+    await send('a')
+    expect(await failure).toContain('has 2 partitions, but the state in')
+    await until(['a=1'])
+  })
+
+  it('refuses offsets that do not belong to its state, and starts over once both are reset', async () => {
+    const { tm } = shared()
+    const { name, start, send, counter, until } = await open(tm)
+    const runUntil = async (records: readonly string[]): Promise<void> => {
+      const { processor } = start(counter)
+      await until(records)
+      await processor.close()
+    }
+    await send('a')
+    await runUntil(['a=1'])
+    await tm.admin.groups.resetOffsets(name, 'earliest')
+    expect(await start(counter).failure).toContain('its state includes the records up to 1; reset it to 1')
+    await send('a')
+    await tm.admin.groups.resetOffsets(name, 'latest')
+    await send('a')
+    await runUntil(['a=1', 'a=2'])
+    await tm.admin.deleteTopic(`${name}.state`)
+    expect(await start(counter).failure).toContain('lacks the state for offset 3')
+    await tm.admin.groups.resetOffsets(name, 'earliest')
+    await runUntil(['a=1', 'a=2', 'a=1', 'a=2', 'a=3'])
+    await send('a')
+    await tm.admin.deleteRecords(name, 0, 'all')
+    expect(await start(counter).failure).toMatch(/^OFFSET_OUT_OF_RANGE/)
+  })
+
+  it('merges its inputs by time, and reads a table', async () => {
+    const { tm } = shared()
+    const [{ name, In, Out, directory, send, until }, other] = [await open(tm), await open(tm)]
+    for (const at of [1, 4, 5]) await send('a', at)
+    for (const at of [2, 3, 6]) await other.send('b', at)
+    await tm.admin.createTopic(`${name}.names`, { partitions: 1, configs: { 'cleanup.policy': 'compact' } })
+    await using names = await tm.table(topic(`${name}.names`, { key: 'string', value: 'string' }))
+    await names.set('own', 'Ada')
+    await using processor = tm.processor([In, other.In], { group: name, directory, time: ({ value }) => value })
+    void processor.run(
+      lookup(names, { key: (message) => (isFrom(message, In) ? 'own' : 'other'), value: (at, row) => `${at}${row ?? ''}`, to: Out }),
+    )
+    await until(['a="1Ada"', 'b="2"', 'b="3"', 'a="4Ada"', 'a="5Ada"', 'b="6"'])
+  })
+})
+
+it('fires timers and closes windows when the clock of a test node is advanced', async () => {
+  await using node = await startTidemark()
+  await using tm = await node.connect()
+  const { start, send, until, counts } = await open(tm)
+  const now = Date.now()
+  start(tumbling('1h', counts), { grace: '1h' })
+  await send('a', now)
+  await node.advanceTime('3h')
+  await until([windowOf('a', now - (now % HOUR_MS), now - (now % HOUR_MS) + HOUR_MS, 1)])
+})
+
+it('does not trust a stale state file whose tombstones were compacted away', async () => {
+  const { tm } = await OPEN_NODE.deploy({ settings: { compactionCheckMs: 50, retentionCheckMs: 50 } })
+  const { name, directory, start, send, counter, until, read } = await open(tm)
+  const configs = { 'cleanup.policy': 'compact', 'delete.retention.ms': '1', 'segment.ms': '1', 'min.cleanable.dirty.ratio': '0.01' }
+  await tm.admin.createTopic(`${name}.state`, { partitions: 1, configs })
+  const first = start(counter).processor
+  await send('a')
+  await until(['a=1'])
+  await first.close()
+  const second = start(counter, { directory: join(directory, 'other') }).processor
+  await send('a', null)
+  let sent = 0
+  const hasKeyA = async () => {
+    await send('b')
+    sent++
+    return (await read(`${name}.state`)).some((record) => record.startsWith('YQ v='))
+  }
+  await expect.poll(hasKeyA, { interval: 100 }).toBe(false)
+  await until(['a=1', ...times(sent, (at) => `b=${at + 1}`)])
+  await second.close()
+  start(counter)
+  await send('a')
+  await until(['a=1', ...times(sent, (at) => `b=${at + 1}`), 'a=1'])
+})
+
+it('continues from a restore point, although its state file is newer', async () => {
+  const options = new Bucket().options()
+  const original = await OPEN_NODE.deploy(options)
+  const { directory, start, send, counter, until } = await open(original.tm)
+  const { processor } = start(counter)
+  await send('a')
+  await until(['a=1'])
+  const { takenAt } = await original.tm.admin.archive.createPoint()
+  await send('a')
+  await until(['a=1', 'a=2'])
+  await processor.close()
+  await original.close()
+  const { tm } = await OPEN_NODE.deploy(options)
+  await tm.admin.archive.restoreCluster({ until: takenAt })
+  // Another member goes on first, so the changelog again has as many commits as the file.
+  const other = start(counter, { directory: join(directory, 'other') }, tm).processor
+  await send('b', 1, tm)
+  await until(['a=1', 'b=1'], tm)
+  await other.close()
+  start(counter, {}, tm)
+  await send('a', 1, tm)
+  await until(['a=1', 'b=1', 'a=2'], tm)
+})
