@@ -1,4 +1,4 @@
-/** An outbox in PostgreSQL. Every operation is one statement, so a frozen relay holds no lock, and a pooler may switch connections. */
+/** An outbox in PostgreSQL. Every operation is one request, so a frozen relay holds no lock, and a pooler may switch connections. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { argumentError } from '../arguments.ts'
 import { checkKnown } from '../known-options.ts'
@@ -28,6 +28,9 @@ const QUERY_TIMEOUT_MS = 60_000
 
 /** A batch whose record in the database was lost would be published again. */
 const DURABLY = "CASE current_setting('synchronous_commit') WHEN 'off' THEN set_config('synchronous_commit', 'on', true) END"
+
+/** The statistics of a table that fills and empties are always wrong. With them, the planner would scan it, and compile each poll for 0.7 s. */
+const BY_INDEX = 'SET LOCAL jit = off; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off;'
 
 const AGE_MS = 'greatest(0, extract(epoch FROM clock_timestamp() - created_at) * 1000)::int8::text'
 
@@ -123,7 +126,7 @@ class PostgresTable implements OutboxTable {
   }
 
   async next(limit: number): Promise<Row[]> {
-    const rows = await this.#query(`
+    const rows = await this.#query(`${BY_INDEX}
       SELECT id::text, kind, topic, encode(key, 'base64') AS key, encode(value, 'base64') AS value, options, ${AGE_MS} AS age FROM (
         SELECT *, sum(coalesce(length(key), 0) + coalesce(length(value), 0) + coalesce(octet_length(options), 0))
           OVER (ORDER BY id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes FROM (
@@ -157,7 +160,7 @@ class PostgresTable implements OutboxTable {
 
   async status(counts: boolean): Promise<OutboxStatus> {
     const from = `FROM ${this.name} WHERE error IS`
-    const [row] = await this.#query(`SELECT (SELECT count(*)::text ${from} NULL AND ${counts}) AS waiting,
+    const [row] = await this.#query(`${BY_INDEX} SELECT (SELECT count(*)::text ${from} NULL AND ${counts}) AS waiting,
       (SELECT ${AGE_MS} ${from} NULL ORDER BY id LIMIT 1) AS age, (SELECT count(*)::text ${from} NOT NULL) AS refused`)
     return { waiting: Number(row?.['waiting']), lagMs: Number(row?.['age']), refused: Number(row?.['refused']) }
   }
@@ -175,7 +178,7 @@ class PostgresTable implements OutboxTable {
     return Number((await this.#query(statement, [ids ?? null]))[0]?.['count'])
   }
 
-  /** All columns are read as text, whatever type parsers the application has installed. */
+  /** Returns the rows of the last statement. All columns are read as text, whatever type parsers the application has installed. */
   async #query(text: string, values: unknown[] = []): Promise<Record<string, string | null>[]> {
     let client: PostgresClient
     try {
@@ -187,7 +190,8 @@ class PostgresTable implements OutboxTable {
     const onError = (): void => void (isBroken = true)
     client.on('error', onError)
     try {
-      return (await client.query({ text, values, query_timeout: QUERY_TIMEOUT_MS } as never)).rows as never
+      const results = await client.query({ text, values, query_timeout: QUERY_TIMEOUT_MS } as never)
+      return [results].flat().at(-1)?.rows as never
     } catch (error) {
       isBroken ||= transientCauseOf(error) !== undefined
       throw databaseFailure(this.name, error, isBroken)

@@ -47,6 +47,7 @@ it.for(Object.entries<Stored>(JSON.parse(read('processor-1.json'))))('a processo
 it('a relay publishes the rows of a stored outbox', async () => {
   await using node = await startTidemark()
   await using tm = await node.connect()
+  for (const name of ['orders', 'emails']) await tm.admin.createTopic(name)
   const db = new DatabaseSync(':memory:')
   db.exec(read('outbox-1.sql'))
   const orders = tm.workflow(workflow('order', { events: { paid: json() } }))

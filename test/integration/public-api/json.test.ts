@@ -218,6 +218,7 @@ it('every result, event and error of the public API works with JSON.stringify', 
   await useDeliveries(tm)
   await useMirrors(tm)
   await useWorkflows(tm, handles, collect)
+  collect(tm.processor('orders', { group: 'processors' }).partitions())
   await tm.admin.amqp.declare({ kind: 'queue', name: 'tasks', arguments: { 'x-max-length': 5n } })
   await tm.admin.amqp.list()
   await tm.admin.previews.deleteAmqp({ kind: 'queue', name: 'tasks' })
