@@ -48,7 +48,7 @@ export function openTransaction(): TidemarkError {
 
 /** A late copy of a committed request can be staged again. Its sequence number or its ids then make it void. */
 function end(run: Run, draft: JournalDraft, producerId: number, isCommitted: boolean): void {
-  const { lease, sequence, entries } = run.staged?.get(producerId) as StagedEntries
+  const { lease, sequence, entries } = (run.staged as Map<number, StagedEntries>).get(producerId) as StagedEntries
   draft.records.push({ kind: 'staged', key: run.key, producerId, value: null })
   if (isCommitted && lease === 0) deliver(run, draft, { start: valuesOf(entries, 'started')[0], events: valuesOf(entries, 'event') })
   else if (isCommitted && run.exists && run.lease?.token === lease && run.lease.sequence + 1 === sequence)

@@ -106,8 +106,9 @@ export class Inputs {
     if (first === undefined) return undefined
     for (const { batch, offset, endOffset } of this.all) {
       if (batch !== undefined) continue
-      if (this.#answeredProbe <= first.probesBefore) return void this.#probe()
-      if (offset < endOffset) return undefined
+      const isUnknown = this.#answeredProbe <= first.probesBefore
+      if (isUnknown) this.#probe()
+      if (isUnknown || offset < endOffset) return undefined
     }
     return first
   }

@@ -68,7 +68,9 @@ export class Commits {
     const sequence = held.sequence + 1
     const checkpoint: Enlistment = {
       participant: { group: calls.topic, topic: calls.topic, topicId: '', partitions: [], delayedBatches: [], runs: [runId] },
-      stage: async ({ producerId, epoch }, signal) => void (await held.append({ entries, transaction: { producerId, epoch } }, signal)),
+      stage: async ({ producerId, epoch }, signal) => {
+        await held.append({ entries, transaction: { producerId, epoch } }, signal)
+      },
     }
     const runner = await transactionRunner(calls.client)
     const buffers = filled.map(({ buffer }) => buffer)

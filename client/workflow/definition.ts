@@ -66,7 +66,7 @@ export function workflow<
   const { input = JSON_CODEC as Input, result = JSON_CODEC as Result, events = {} as Events, version = 1 } = options
   if (!isObject(events) || Array.isArray(events)) throw argumentError(`the events of workflow ${name}`, events, 'an object of codecs')
   for (const event of Object.keys(events)) checkName(event, 'the name of an event', 'USAGE')
-  for (const [part, codec] of [['input', input], ['result', result], ...Object.entries(events)])
+  for (const [part, codec] of [...Object.entries({ input, result }), ...Object.entries(events)])
     checkCodec(codec, `the ${part} of workflow ${name}`)
   return { name, input, result, events, version: checkVersion(version), topic: topic(topicOfWorkflow(name), { value: input }) }
 }

@@ -147,7 +147,7 @@ export class Execution {
     const starting = this.#openWaits(steps.takeQueued().filter((operation) => this.#mayStart(operation)))
     const action = starting.length === 0 && this.#attempts.isIdle ? await this.#action() : undefined
     const isIdle = action === undefined && starting.length === 0 && steps.unwritten.length === 0
-    if (isIdle) return void (await this.#waitForChange(held))
+    if (isIdle) return this.#waitForChange(held).then(() => undefined)
     if (await this.#flush(held, action)) return action?.$case
     await this.#start(held, starting)
     return undefined
@@ -314,7 +314,7 @@ export class Execution {
   async #flush(held: HeldRun, action: Action | undefined): Promise<boolean> {
     const { replay } = this
     const { unwritten } = this.#steps
-    for (let left = unwritten.length, isFirst = true; left > 0 || (isFirst && action !== undefined); isFirst = false) {
+    for (let left = unwritten.length, isDue = action !== undefined; left > 0 || isDue; isDue = false) {
       let bytes = 0
       const cut = unwritten.findIndex(
         (entry, at) => at === left || at === APPEND_ENTRIES || (at > 0 && (bytes += sizeOfEntry(entry)) > APPEND_BYTES),

@@ -127,7 +127,9 @@ class RunMethods {
     if (child === undefined) throw argumentError('its second argument', target, 'a queue from tm.queue(), or a workflow from tm.workflow()')
     checkKnown(options, {}, 'the call of a workflow')
     const plan = this.committed('call', async (tx) => {
-      const childId = [...[id, name].map((part) => [...part].slice(0, CHILD_PART_MAX).join('')), child.newId().slice(0, 12)].join('.')
+      const childId = [...[id, name].map((part) => Array.from(part).slice(0, CHILD_PART_MAX).join('')), child.newId().slice(0, 12)].join(
+        '.',
+      )
       const message = await child.start(value, { id: childId }, { workflow: messages.calls.workflow, id, step: name })
       tx.ack(child.calls.enlistable(message) as never)
       return { child: { workflow: child.calls.workflow, id: childId } }

@@ -52,7 +52,7 @@ async function latency(tm: Tidemark): Promise<void> {
   const [committedMs, receivedMs] = [new Map<string, number>(), new Map<string, number>()]
   const read = (async () => {
     for await (const { key } of tm.consumer('live', { start: 'earliest' }))
-      if (receivedMs.set(`${key}`, performance.now()).size === count) break
+      if (receivedMs.set(String(key), performance.now()).size === count) break
   })()
   const commit = async (key: string): Promise<void> => {
     await outbox.send({ query: (text, values) => pool.query(text, values) }, 'live', { key, value: 'x'.repeat(200) })

@@ -49,22 +49,27 @@ export async function describeRun(context: RequestContext, broker: WorkflowDeps,
   const { workflow, id } = request
   const call = await workflowCall(context, broker, workflow, 'read')
   const { store } = call
-  const described = atCoordinator(call, checkName(id, 'the id of a run', 'INVALID_REQUEST'), ['Workflows/DescribeRun', request], async () => {
-    const { shard, key } = store.locate(call.owner, id)
-    await requireRun(call, shard, key, id)
-    const { status, startOffset, endOffset } = await store.change(shard, key, (run) => () => {
-      if (!run.exists) throw unknownRun(nameOfRun(workflow, id))
-      return {
-        status: statusOf(broker.workflows, run, PAGE_RUNS),
-        startOffset: run.offsetAt(run.startPosition),
-        endOffset: endOffsetOf(run),
-      }
-    })
-    const start = (await store.recordAt(shard, startOffset)).entries[0]?.entry
-    const outcome = endOffset === undefined ? undefined : outcomeIn(await store.recordAt(shard, endOffset))
-    const { input, parent } = start?.$case === 'started' ? start.value : { input: undefined, parent: undefined }
-    return { ...status, input, parent, outcome, reason: outcome?.error?.message ?? '' }
-  })
+  const described = atCoordinator(
+    call,
+    checkName(id, 'the id of a run', 'INVALID_REQUEST'),
+    ['Workflows/DescribeRun', request],
+    async () => {
+      const { shard, key } = store.locate(call.owner, id)
+      await requireRun(call, shard, key, id)
+      const { status, startOffset, endOffset } = await store.change(shard, key, (run) => () => {
+        if (!run.exists) throw unknownRun(nameOfRun(workflow, id))
+        return {
+          status: statusOf(broker.workflows, run, PAGE_RUNS),
+          startOffset: run.offsetAt(run.startPosition),
+          endOffset: endOffsetOf(run),
+        }
+      })
+      const start = (await store.recordAt(shard, startOffset)).entries[0]?.entry
+      const outcome = endOffset === undefined ? undefined : outcomeIn(await store.recordAt(shard, endOffset))
+      const { input, parent } = start?.$case === 'started' ? start.value : { input: undefined, parent: undefined }
+      return { ...status, input, parent, outcome, reason: outcome?.error?.message ?? '' }
+    },
+  )
   return described as Promise<RunStatus>
 }
 

@@ -159,8 +159,8 @@ async function appendOne(call: WorkflowCall, request: RunAppend): Promise<Partia
   const before = shard.entities.get(key)
   if (before !== undefined && hasStagedStep(before)) await workflows.staging.settle(shard, key, transaction)
   const carried = action?.$case === 'continue' ? new Map<number, RunEvent>() : undefined
-  while (carried !== undefined && before?.events.some(({ position }) => !carried.has(position)))
-    await readEvents(call, shard, before, carried)
+  if (carried !== undefined)
+    while (before?.events.some(({ position }) => !carried.has(position))) await readEvents(call, shard, before, carried)
   const appended = store.change(shard, key, (run, draft) => {
     if (hasStagedStep(run) && run.staged?.get(transaction?.producerId ?? -1)?.lease !== token) throw openTransaction()
     const lease = leaseOf(run, request, name)

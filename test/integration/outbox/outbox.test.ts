@@ -61,7 +61,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       await transaction((client) => outbox.send(client, name, records))
       expect(await outbox.status()).toMatchObject({ waiting: 3, refused: 0 })
       void relay()
-      await until([`${odd}=${odd}`, '=', 'null=null'])
+      await until([`${String(odd)}=${String(odd)}`, '=', 'null=null'])
       const [first] = await Array.fromAsync(shared().tm.consumer(name, { start: 'earliest', end: 'now' }))
       expect(first).toMatchObject({ key: odd, value: odd, timestamp: 1_700_000_000_000 })
       expect(first?.toJSON?.()).toMatchObject({ headers: { text: "'\0ü", none: null }, headersBase64: { bytes: odd.toString('base64') } })

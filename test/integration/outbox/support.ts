@@ -41,5 +41,5 @@ async function inTransaction(query: (sql: string) => Promise<unknown>, work: () 
 
 /** The committed records of a topic, as `KEY=VALUE`. */
 export function recordsOf(tm: Tidemark, name: string): Promise<string[]> {
-  return Array.fromAsync(tm.consumer(name, { start: 'earliest', end: 'now' }), ({ key, value }) => `${key}=${value}`)
+  return Array.fromAsync(tm.consumer(name, { start: 'earliest', end: 'now' }), ({ key, value }) => `${String(key)}=${String(value)}`)
 }

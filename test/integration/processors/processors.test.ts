@@ -8,6 +8,7 @@ import { isFrom, lookup, sessions, tumbling } from '../../../client/streams/inde
 import { startTidemark } from '../../../testing/index.ts'
 import { Bucket } from '../archive/archive-support.ts'
 import { failureOf, fromAllNodes, times } from '../jobs/job-support.ts'
+import { recordsOf } from '../outbox/support.ts'
 import { OPEN_NODE, shareCluster, TOPOLOGIES } from '../topologies.ts'
 
 const HOUR_MS = 3_600_000
@@ -22,8 +23,7 @@ async function open(tm: Tidemark, partitions = 1) {
   const [In, Out] = [topic(name, { key: 'string', value: json<number>() }), topic(`${name}.out`, { key: 'string', value: json() })]
   for (const one of [In, Out]) await tm.admin.createTopic(one, { partitions })
   onTestFinished(() => rmSync(directory, { recursive: true }))
-  const read = (from: string, client = tm) =>
-    Array.fromAsync(client.consumer(from, { start: 'earliest', end: 'now' }), ({ key, value }) => `${key}=${value}`)
+  const read = (from: string, client = tm) => recordsOf(client, from)
   const start = (handlers: Handlers, options: object = {}, client = tm) => {
     const processor = client.processor(In, { group: name, directory, time: ({ value }) => value, grace: 0, idle: '1h', ...options })
     onTestFinished(() => processor.close())
@@ -64,7 +64,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await until(100)
     const second = start(counter).processor
     await send()
-    await expect.poll(() => [first, second].map((one) => one.partitions().length).sort()).toEqual([1, 2])
+    await expect.poll(() => [first, second].map((one) => one.partitions().length).sort((a, b) => a - b)).toEqual([1, 2])
     await until(200)
     await Promise.all([first.close(), second.close()])
     for (const partition of '012') writeFileSync(join(directory, `${name}.state`, `${partition}.sqlite`), 'not a database'.repeat(1000))

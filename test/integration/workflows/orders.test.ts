@@ -83,7 +83,12 @@ it('400 orders are charged, and shipped or refunded, exactly once', { timeout: 3
   expect(results).toEqual(IDS.map(expected))
   const valuesOf = async (name: string) =>
     (await Array.fromAsync(next.consumer(name, { start: 'earliest', end: 'now' }), ({ value }) => String(value))).sort()
-  expect(await valuesOf(Shipped.name)).toEqual(results.filter((_, at) => isApproved(`${at}`)).sort())
+  expect(await valuesOf(Shipped.name)).toEqual(
+    results
+      .filter((_, at) => isApproved(`${at}`))
+      .map(String)
+      .sort(),
+  )
   expect(await valuesOf('labels')).toEqual(IDS.filter(isApproved).sort())
   // A repeated call has the same idempotency key.
   const actions = [...new Set(lines())].map((line) => line.replace(/ \w+$/, ''))

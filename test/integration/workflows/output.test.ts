@@ -5,7 +5,7 @@ import { failureOf, newQueue, startWorker, times } from '../jobs/job-support.ts'
 import { type Deployment, shareCluster, TOPOLOGIES } from '../topologies.ts'
 import { deploy, fail } from './support.ts'
 
-const withoutIds = (items: readonly OutputItem[]) => items.map(({ id: _, ...item }) => item)
+const withoutIds = (items: readonly OutputItem[]) => items.map((item) => ({ ...item, id: undefined }))
 const chunk = (value: unknown, step?: string) => ({ type: 'chunk', value, ...(step && { step }) })
 
 async function eventsOf(cluster: Deployment, path: string, lastId?: string): Promise<OutputItem[]> {
@@ -65,7 +65,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
   it('follows a run across a retry, a replay and a continuation', async () => {
     const start = () =>
       deploy(shared().tm, 'story', async (part, run) => {
-        run.write(`part ${part}`)
+        run.write(`part ${String(part)}`)
         if (part === 2) return 'end'
         await run.step('draft', ({ attempt }) => [run.write(attempt), attempt === 1 && fail('again')], {
           retry: { attempts: 2, backoff: 1 },

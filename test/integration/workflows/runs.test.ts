@@ -48,7 +48,8 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await flow.result('a')).toEqual([{ timedOut: false, value: 1 }, { timedOut: false, value: 2 }, { timedOut: true }])
     expect(await failureOf(flow.signal('a', 'go', 3))).toMatch(/^RUN_FINISHED: run "a" of workflow events cannot take the event go/)
     expect(await failureOf(flow.signal('b', 'go', 3))).toBe('UNKNOWN_RUN: run "b" of workflow events does not exist')
-    for (const call of ['status', 'history', 'result', 'cancel', 'retry'] as const) expect(await failureOf(flow[call]('b'))).toMatch(/^UNKNOWN_RUN/)
+    for (const call of ['status', 'history', 'result', 'cancel', 'retry'] as const)
+      expect(await failureOf(flow[call]('b'))).toMatch(/^UNKNOWN_RUN/)
   })
 
   it('records the winner of a race, and leaves the event of a loser to the next wait', async () => {
@@ -74,13 +75,21 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     let isRepaired = false
     const work = async (_: unknown, run: AnyRun) => {
       for (const name of ['a', 'b'])
-        await run.step(name, ({ attempt }) => calls.push(`${name}${attempt}`) && (attempt < 2 || (name === 'b' && !isRepaired)) && fail('busy'))
+        await run.step(
+          name,
+          ({ attempt }) => calls.push(`${name}${attempt}`) && (attempt < 2 || (name === 'b' && !isRepaired)) && fail('busy'),
+        )
       return 'done'
     }
     const { flow } = deploy(shared().tm, 'attempts', work, { retry: { attempts: 3, backoff: 10 } })
     const id = await flow.start(null)
     expect(await failureOf(flow.result(id))).toBe(`JOB_FAILED: run "${id}" of workflow attempts has failed: step b failed: busy`)
-    expect(await flow.status(id)).toMatchObject({ state: 'failed', step: 'b', canRetry: true, stack: expect.stringContaining('runs.test.ts') })
+    expect(await flow.status(id)).toMatchObject({
+      state: 'failed',
+      step: 'b',
+      canRetry: true,
+      stack: expect.stringContaining('runs.test.ts'),
+    })
     expect((await flow.history(id))[1]).toMatchObject({ attempts: 3, errors: times(3, (at) => ({ attempt: at + 1, reason: 'busy' })) })
     isRepaired = true
     expect(await flow.retry(id)).toBe(true)
@@ -109,11 +118,15 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     let isRepaired = false
     const { flow } = deploy(shared().tm, 'undo', async (_, run) => {
       for (const name of ['a', 'b', 'c'])
-        await run.step(name, () => name.toUpperCase(), { undo: (result) => (name === 'b' && !isRepaired ? fail('no refund') : undone.push(result)) })
+        await run.step(name, () => name.toUpperCase(), {
+          undo: (result) => (name === 'b' && !isRepaired ? fail('no refund') : undone.push(result)),
+        })
       throw new Reject('not approved')
     })
     const id = await flow.start(null)
-    expect(await failureOf(flow.result(id))).toContain('could not be undone: step undo:b failed: no refund; it was undone because not approved')
+    expect(await failureOf(flow.result(id))).toContain(
+      'could not be undone: step undo:b failed: no refund; it was undone because not approved',
+    )
     expect([undone, await flow.status(id)]).toMatchObject([['C'], { state: 'undo-failed', canRetry: true }])
     isRepaired = true
     await flow.retry(id)
@@ -183,11 +196,13 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await failureOf(aborted)).toMatch(/^UNKNOWN_RUN/)
     expect(await failureOf(flow.status('a'))).toMatch(/^UNKNOWN_RUN/)
     const ids = await tm.transaction((tx) =>
-      Promise.all(times(20, async (at) => {
-        const id = await tx.start(flow, at, at === 0 ? { id: 'a' } : {})
-        await tx.signal(flow, id, 'go', -at - 1)
-        return id
-      })),
+      Promise.all(
+        times(20, async (at) => {
+          const id = await tx.start(flow, at, at === 0 ? { id: 'a' } : {})
+          await tx.signal(flow, id, 'go', -at - 1)
+          return id
+        }),
+      ),
     )
     expect(await Promise.all(ids.map((id) => flow.result(id)))).toEqual(times(20, (at) => [at, -at - 1]))
   })
@@ -211,7 +226,10 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(runs.map(({ id }) => id).sort()).toEqual(ids.toSorted())
     expect(runs.map(({ startedAt }) => startedAt)).toEqual(runs.map(({ startedAt }) => startedAt).sort((a, b) => b - a))
     expect((await Array.fromAsync(flow.list({ state: 'cancelled' }), ({ id }) => id)).sort()).toEqual(ids.slice(0, 3).sort())
-    expect((await shared().tm.admin.workflows.list()).find(({ name }) => name === 'listed')?.runs).toMatchObject({ waiting: 1097, cancelled: 3 })
+    expect((await shared().tm.admin.workflows.list()).find(({ name }) => name === 'listed')?.runs).toMatchObject({
+      waiting: 1097,
+      cancelled: 3,
+    })
     expect(await failureOf(flow.list({ state: 'done' as never }).next())).toContain('no state is named "done"')
   })
 })

@@ -88,7 +88,7 @@ it('waits while the application has a transaction open or the group is paused, a
     outbox.send(db, PARTS, { value: 'rolled back' })
     await s.advance(1000)
     db.exec('ROLLBACK')
-    await s.cluster.run(s.admin.groups.pause(`outbox.sqlite.${db.prepare('SELECT id FROM tidemark_outbox_relay').get()?.['id']}`))
+    await s.cluster.run(s.admin.groups.pause(`outbox.sqlite.${String(db.prepare('SELECT id FROM tidemark_outbox_relay').get()?.['id'])}`))
     await s.advance(3000)
     outbox.send(db, PARTS, { value: 'paused' })
     db.exec('UPDATE tidemark_outbox SET created_at = created_at - 600000')

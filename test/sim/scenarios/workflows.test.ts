@@ -14,7 +14,7 @@ it('deletes finished runs after a day, and keeps a sleeping and a failed run for
       if (id === 'sleeps') await run.sleep('year', '365d')
     }
     const worker = runs.work(work)
-    for (const id of ['sleeps', 'fails', ...'abcdefghijklmnopqrstuvwxyz']) await runs.start(id)
+    for (const id of ['sleeps', 'fails', ...'abcdefghijklmnopqrstuvwxyz'.split('')]) await runs.start(id)
     await s.advance(2000)
     worker.kill()
     const bytesBefore = runs.broker.workflows.runs.memoryBytes
@@ -74,7 +74,12 @@ it('records nothing of a worker that has lost its lease', () =>
     late.pause()
     let hasStarted = false
     const { promise, resolve } = Promise.withResolvers<string>()
-    runs.work((_, run) => run.step('a', () => (hasStarted = true) && promise))
+    runs.work((_, run) =>
+      run.step('a', () => {
+        hasStarted = true
+        return promise
+      }),
+    )
     await s.until('another worker has the run', () => hasStarted)
     appends.release()
     await s.advance(100)

@@ -64,9 +64,9 @@ it.each(SEEDS)('%s with seed %i', (name, seed) =>
     const late: number[] = []
     const expected = streams.flatMap((events) => kind.expected(events, late)).map(([key, value]) => `${key} ${JSON.stringify(value)}`)
     expect(failures).toEqual([])
-    expect((await read('out')).map(({ key, value }) => `${key} ${value}`).sort()).toEqual(expected.sort())
-    expect((await read('g.late')).map(({ value }) => JSON.parse(`${value}`).id).sort()).toEqual(late.sort())
-    const state = new Map((await read('g.state')).map(({ partition, key, value }) => [`${partition} ${key}`, value]))
+    expect((await read('out')).map(({ key, value }) => `${String(key)} ${String(value)}`).sort()).toEqual(expected.sort())
+    expect((await read('g.late')).map(({ value }) => String(JSON.parse(String(value)).id)).sort()).toEqual(late.map(String).sort())
+    const state = new Map((await read('g.state')).map(({ partition, key, value }) => [`${partition} ${String(key)}`, value]))
     expect([...state].flatMap(([id, value]) => (value === null ? [] : [id])).sort()).toEqual(['0 #', '1 #'])
   }),
 )

@@ -65,7 +65,8 @@ export class WorkflowsDriver {
     await cluster.run(Promise.all(programs.map((program) => this.#start(program))))
     for (let slot = 0; slot < 2; slot++) this.#startWorker(slot)
     const faults = new Faults(cluster, streamOf(cluster.seed, 'faults'), FAULTS)
-    for (let round = 0; round < FAULT_ROUNDS && (mode === 'faults' || mode === 'deployments'); round++) {
+    const rounds = mode === 'faults' || mode === 'deployments' ? FAULT_ROUNDS : 0
+    for (let round = 0; round < rounds; round++) {
       if (mode === 'faults' && this.#chance() < 0.5) faults.step()
       else this.#disturbWorker(round % 2)
       await cluster.advance(this.#chance() < 0.15 ? between(this.#chance, 400, 1500) : between(this.#chance, 1, 30))
@@ -112,8 +113,9 @@ export class WorkflowsDriver {
   }
 
   #later(ms: number, call: () => Promise<unknown>): void {
-    this.app.process.timers.after(Math.max(0, ms), () =>
-      this.persist(call).catch((error) => error.code === 'RUN_FINISHED' || this.#verdict.fail('call-failed', reasonOf(error))),
+    this.app.process.timers.after(
+      Math.max(0, ms),
+      () => void this.persist(call).catch((error) => error.code === 'RUN_FINISHED' || this.#verdict.fail('call-failed', reasonOf(error))),
     )
   }
 
@@ -129,7 +131,7 @@ export class WorkflowsDriver {
       } else if (stuck.length > 0 && this.#plan.changesCode) {
         this.#verdict.count('undos that needed the earlier code')
         this.#code = 1 - this.#code
-        await Promise.all([0, 1].map((slot) => this.#workers[slot]?.stop()))
+        await Promise.all([0, 1].map((slot) => Promise.resolve(this.#workers[slot]?.stop())))
         for (const { id } of stuck) await this.persist(() => this.flow.retry(id))
       } else if (runs.every(({ state }) => !['waiting', 'running', 'suspended'].includes(state))) return
       await sleep(500, this.app.process.timers)

@@ -50,7 +50,9 @@ export function programOf(chance: Chance, name: string, events = [...EVENT_NAMES
 
 /** Combines the value so far with the next one. */
 export function mix(value: number, next: unknown): number {
-  return [...String(next)].reduce((sum, char) => (Math.imul(sum, 31) + char.charCodeAt(0)) >>> 0, value)
+  return String(next)
+    .split('')
+    .reduce((sum, char) => (Math.imul(sum, 31) + char.charCodeAt(0)) >>> 0, value)
 }
 
 /** What a run does, with its children and continuations. */
