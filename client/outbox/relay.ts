@@ -99,8 +99,8 @@ class Relay {
 
   async run({ sessionTimeout }: RelayOptions): Promise<void> {
     await this.#retrying(async () => {
-      await untilAborted(this.#table.create(), this.#signal)
-      const group = OUTBOX_GROUP_PREFIX + (await untilAborted(this.#table.identity(), this.#signal))
+      await this.#unlessStopped(this.#table.create())
+      const group = OUTBOX_GROUP_PREFIX + (await this.#unlessStopped(this.#table.identity()))
       const settings = groupSettings({
         group,
         start: 'earliest',
@@ -145,7 +145,7 @@ class Relay {
     await this.#recover(term)
     while (!this.#signal.aborted && assigned.state === 'reading') {
       if (clock.monotonic() - this.#statusAtMs >= REPORT_INTERVAL_MS) await this.#report(term)
-      const rows = session.reader.isHeld ? [] : await untilAborted(this.#table.next(this.#limit), this.#signal)
+      const rows = session.reader.isHeld ? [] : await this.#unlessStopped(this.#table.next(this.#limit))
       if (rows.length === 0) await this.#idle()
       else if (!(await this.#publish(term, rows))) return
       this.#failures = undefined
@@ -156,7 +156,7 @@ class Relay {
   async #recover(term: Term): Promise<void> {
     const { session, assigned, owner } = term
     const { topic, topicId, partition, epoch: assignedEpoch } = assigned
-    const begun = await untilAborted(this.#table.claim(owner), this.#signal)
+    const begun = await this.#unlessStopped(this.#table.claim(owner))
     // The coordinator answers a member only when no transaction with this offset is open.
     const request = { group: session.calls.group, memberId: session.memberId, partitions: [{ topic, topicId, partition, assignedEpoch }] }
     const [committed] = (await session.calls.call('fetchOffsets', request, { signal: this.#signal })).partitions
@@ -164,19 +164,19 @@ class Relay {
     this.#batch = parseReport(committed?.metadata ?? '')?.batch ?? '-'
     // This commit proves that no other relay was active since the claim, and that a refusal was not one of every transaction.
     await this.#report(term)
-    if (begun !== undefined) checkOwner(await this.#table.end(owner, begun === this.#batch), term)
+    if (begun !== undefined) checkOwner(await this.#unlessStopped(this.#table.end(owner, begun === this.#batch)), term)
     const refusal = this.#refusal
     if (refusal === undefined) return
     const { row, error } = refusal
     const reason = `${error.code}: ${error.message}`.replaceAll('\0', '')
-    await this.#table.refuse(owner, row, reason, TOPIC_CODES.has(error.code) && error.message.includes(row.topic))
+    await this.#unlessStopped(this.#table.refuse(owner, row, reason, TOPIC_CODES.has(error.code) && error.message.includes(row.topic)))
     this.#refusal = undefined
     this.#statusAtMs = Number.NEGATIVE_INFINITY
     this.#warn('TIDEMARK_OUTBOX_REFUSED', `row ${row.id} for ${row.topic} is set aside, and holds up its key: ${reason}`)
   }
 
   async #report(term: Term): Promise<void> {
-    this.#status = await untilAborted(this.#table.status(false), this.#signal)
+    this.#status = await this.#unlessStopped(this.#table.status(false))
     await this.#commit(term, this.#batch, [])
     this.#statusAtMs = this.#client.runtime.clock.monotonic()
   }
@@ -185,7 +185,7 @@ class Relay {
   async #publish(term: Term, rows: readonly Row[]): Promise<boolean> {
     const batch = this.#newId()
     const ids = rows.map(({ id }) => id)
-    checkOwner(await this.#table.begin(term.owner, batch, ids), term)
+    checkOwner(await this.#unlessStopped(this.#table.begin(term.owner, batch, ids)), term)
     try {
       await this.#commit(term, batch, rows)
     } catch (caught) {
@@ -196,7 +196,7 @@ class Relay {
       return false
     }
     this.#batch = batch
-    checkOwner(await this.#table.end(term.owner, true), term)
+    checkOwner(await this.#unlessStopped(this.#table.end(term.owner, true)), term)
     this.#limit = Math.min(2 * this.#limit, BATCH_ROWS)
     this.#pollMs = POLL_MIN_MS
     return true
@@ -221,6 +221,11 @@ class Relay {
     this.#pollMs = Math.min(2 * this.#pollMs, POLL_MAX_MS)
     await promise
     this.#poll = undefined
+  }
+
+  /** The database may not answer. Whatever it still does, the next relay recovers from. */
+  #unlessStopped<Result>(work: Promise<Result>): Promise<Result> {
+    return untilAborted(work, this.#signal)
   }
 
   #newId(): string {

@@ -4,6 +4,7 @@
  *
  * The id of an entry is its key in base64url, a space, and a *slot*, whose first letter is its kind.
  */
+import { TidemarkError } from '../../protocol/errors.ts'
 import type { Entry, StateFile } from './state-file.ts'
 
 /** A synchronous codec. */
@@ -32,11 +33,14 @@ export class Entries {
   /** The approximate memory use of the changes and the decoded entries. */
   memoryBytes = 0
   readonly #file: StateFile
+  readonly #bytesMax: number
   #cells = new Map<string, Cell>()
   #unwritten: Cell[] = []
   #changes = new Map<string, Omit<Entry, 'bytes'> & { readonly bytes: Buffer | null }>()
 
-  constructor(file: StateFile) {
+  /** `bytesMax` is the maximum size of a record in the changelog. */
+  constructor(file: StateFile, bytesMax: number) {
+    this.#bytesMax = bytesMax
     this.#file = file
     this.nextDueMs = file.firstDue()?.dueMs ?? Number.POSITIVE_INFINITY
   }
@@ -53,12 +57,12 @@ export class Entries {
 
   /** Undefined deletes the entry. */
   set<T>(id: string, value: T | undefined, codec: EntryCodec<T>, dueMs: number | null): void {
+    if (codec === BYTES && value !== undefined) this.memoryBytes += this.#checked(id, value as Buffer).length
     const cell = this.#cells.get(id) ?? this.#addCell(id)
     if (cell.codec === undefined) this.#unwritten.push(cell)
     cell.value = value
     cell.dueMs = dueMs
     cell.codec = codec
-    if (codec === BYTES) this.memoryBytes += (value as Buffer | undefined)?.length ?? 0
     if (dueMs !== null && dueMs < this.nextDueMs) this.nextDueMs = dueMs
   }
 
@@ -67,15 +71,13 @@ export class Entries {
     return this.#file.range(from, to, limit)
   }
 
-  /** Removes and returns the first entry that is due at `watermarkMs`. */
-  takeDue(watermarkMs: number): Entry | undefined {
+  /** The first entry that is due at `watermarkMs`. */
+  firstDue(watermarkMs: number): Entry | undefined {
     if (watermarkMs < this.nextDueMs) return undefined
     this.#write()
     const first = this.#file.firstDue()
     this.nextDueMs = first?.dueMs ?? Number.POSITIVE_INFINITY
-    if (first === undefined || watermarkMs < this.nextDueMs) return undefined
-    this.set(first.id, undefined, BYTES, null)
-    return first
+    return watermarkMs < this.nextDueMs ? undefined : first
   }
 
   /** Writes the changes to the file, and returns the last one of each entry. */
@@ -88,6 +90,12 @@ export class Entries {
     return changes.values()
   }
 
+  #checked(id: string, bytes: Buffer): Buffer {
+    if (id.length + bytes.length + ENTRY_BYTES <= this.#bytesMax) return bytes
+    const problem = `the state of key ${JSON.stringify(parseId(id).key?.toString('utf8', 0, 100) ?? null)} has ${bytes.length} bytes`
+    throw new TidemarkError('RECORD_TOO_LARGE', `${problem}; make it smaller, or raise max.message.bytes of the topic of the state`)
+  }
+
   #addCell(id: string): Cell {
     const cell: Cell = { id, value: undefined, dueMs: null, codec: undefined }
     this.#cells.set(id, cell)
@@ -98,7 +106,7 @@ export class Entries {
   #write(): void {
     for (const cell of this.#unwritten.splice(0)) {
       const { id, dueMs, value, codec } = cell
-      const bytes = value === undefined ? null : (codec as EntryCodec<unknown>).encode(value)
+      const bytes = value === undefined ? null : this.#checked(id, (codec as EntryCodec<unknown>).encode(value))
       cell.codec = undefined
       this.#file.put(id, dueMs, bytes)
       this.#changes.set(id, { id, dueMs, bytes })

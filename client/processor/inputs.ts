@@ -95,13 +95,18 @@ export class Inputs {
   }
 
   /** The input with the earliest record. Undefined if there is none, or another input may have an earlier one that has not arrived. */
-  next(): Input | undefined {
+  next(nowMs: number): Input | undefined {
     let first: Input | undefined
+    let firstMs = Number.POSITIVE_INFINITY
     for (const input of this.all) {
       const { head } = input
       if (head === undefined) continue
       input.headMs ??= this.#timeOf(head)
-      if (first === undefined || input.headMs < (first.headMs as number)) first = input
+      // A record from the future must not hold its input back.
+      const ms = Math.min(input.headMs, head.timestamp, nowMs)
+      if (ms >= firstMs) continue
+      first = input
+      firstMs = ms
     }
     if (first === undefined) return undefined
     for (const { batch, offset, endOffset } of this.all) {

@@ -1,13 +1,12 @@
 /** Runs the tasks of one group member in rounds. A round processes records for a short time, and commits all its tasks in one transaction. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { backoffMs, sleep } from '../../protocol/retry.ts'
+import { backoffMs, sleep, untilAborted } from '../../protocol/retry.ts'
 import type { PartitionFetch } from '../consumer/partition-fetch.ts'
 import { isFencing } from '../group/commits.ts'
 import { OffsetEnlistment } from '../group/offset-enlistment.ts'
 import type { GroupSession } from '../group/session.ts'
 import { isSchemaMissing } from '../serialization.ts'
 import { isTransientFailure } from '../transactions/transient-errors.ts'
-import type { Message } from '../types.ts'
 import { type Input, PROBE_INTERVAL_MS } from './inputs.ts'
 import { checkPartitionCount } from './plan.ts'
 import { isDamage } from './state-file.ts'
@@ -18,6 +17,9 @@ import type { ProcessorPartition } from './types.ts'
 const ROUND_MS = 100
 const ROUND_BYTES = 16 * 1024 * 1024
 
+/** How long closing waits for a handler and for the last commit. */
+const CLOSE_TIMEOUT_MS = 10_000
+
 export class Member {
   readonly #parts: TaskParts
   readonly #session: GroupSession<unknown, unknown>
@@ -25,8 +27,13 @@ export class Member {
   readonly #tasks = new Map<number, Task>()
   /** The inputs of the tasks that are ready. */
   readonly #inputs = new Map<PartitionFetch | undefined, { readonly task: Task; readonly input: Input }>()
-  /** By partition, the record whose handler has failed. The work before it is repeated and committed, and then it is tried once more. */
-  readonly #barriers = new Map<number, Message<unknown, unknown>>()
+  /** By partition. See `Task.barrier`. */
+  readonly #barriers = new Map<number, string>()
+  /** Aborts when closing has taken too long. */
+  readonly #overdue = new AbortController()
+  #stoppingMs = 0
+  /** The handler that has not returned. */
+  #waiting: { readonly task: Task; readonly reject: (error: unknown) => void; waitedMs: number } | undefined
   #roundEndMs: number | undefined
   #failureCount = 0
   #isWoken = true
@@ -47,7 +54,7 @@ export class Member {
   }
 
   async run(): Promise<void> {
-    const ticker = this.#parts.plan.client.runtime.timers.every(PROBE_INTERVAL_MS, this.wake)
+    const ticker = this.#parts.plan.client.runtime.timers.every(PROBE_INTERVAL_MS, () => this.#tick())
     this.#stopping.addEventListener('abort', this.wake)
     try {
       while (!this.#stopping.aborted && (await this.#turn()));
@@ -92,8 +99,10 @@ export class Member {
       const task = new Task(
         this.#parts,
         assigned.sort((a, b) => inputs.indexOf(a.topic) - inputs.indexOf(b.topic)),
+        this.#barriers.get(partition),
       )
       this.#tasks.set(partition, task)
+      this.#barriers.delete(partition)
       void this.#load(task)
     }
   }
@@ -116,35 +125,51 @@ export class Member {
     const { slice, runtime } = this.#parts.plan.client
     const isSpent = slice.sampler()
     for (let hasMore = true; hasMore && task.isReady && task.isAssigned && !this.#session.reader.isHeld && !this.#stopping.aborted;) {
-      const barrier = this.#barriers.get(task.partition)
       try {
         task.readClocks()
         do {
-          const stepped = task.step(barrier)
-          hasMore = typeof stepped === 'boolean' ? stepped : await stepped
+          const stepped = task.step()
+          hasMore = typeof stepped === 'boolean' ? stepped : await this.#watched(task, stepped)
         } while (hasMore && !isSpent() && task.memoryBytes < ROUND_BYTES)
       } catch (error) {
-        return this.#onFailure(task, error, barrier)
+        return this.#onFailure(task, error)
       }
       const nowMs = runtime.clock.monotonic()
-      const { hasChanges } = task
+      const { hasChanges, isAtBarrier } = task
       task.hold(hasChanges)
       if (hasChanges) this.#roundEndMs ??= nowMs + ROUND_MS
-      const mayBeAtBarrier = barrier !== undefined && !hasMore && hasChanges
-      if (mayBeAtBarrier || nowMs >= (this.#roundEndMs ?? Number.POSITIVE_INFINITY) || this.#memoryBytes() >= ROUND_BYTES)
-        await this.#commit()
+      if (isAtBarrier || nowMs >= (this.#roundEndMs ?? Number.POSITIVE_INFINITY) || this.#memoryBytes() >= ROUND_BYTES) await this.#commit()
       else if (hasMore) await slice.next()
-      hasMore ||= mayBeAtBarrier
+      hasMore ||= isAtBarrier
     }
   }
 
-  #onFailure(task: Task, error: unknown, barrier: Message<unknown, unknown> | undefined): void {
-    const { current, partition } = task
+  /** Lets `#tick` end the wait for a handler. */
+  #watched(task: Task, stepped: Promise<boolean>): Promise<boolean> {
+    return new Promise<boolean>((resolve, reject) => {
+      this.#waiting = { task, reject, waitedMs: 0 }
+      stepped.then(resolve, reject)
+    }).finally(() => (this.#waiting = undefined))
+  }
+
+  #tick(): void {
+    const waiting = this.#waiting
+    if (this.#stopping.aborted && (this.#stoppingMs += PROBE_INTERVAL_MS) >= CLOSE_TIMEOUT_MS) {
+      this.#overdue.abort()
+      waiting?.reject(new TidemarkError('CANCELLED'))
+    } else if (waiting !== undefined && (waiting.waitedMs += PROBE_INTERVAL_MS) > this.#parts.stallTimeoutMs)
+      waiting.reject(new TidemarkError('STALLED', `the handler of ${waiting.task.current} has not returned within stallTimeout`))
+    this.wake()
+  }
+
+  #onFailure(task: Task, error: unknown): void {
+    const { current, partition, barrier } = task
+    const code = TidemarkError.is(error) ? error.code : undefined
     // A record without a valid time has changed nothing.
-    if (current === undefined && TidemarkError.is(error) && error.code === 'INVALID_TIMESTAMP' && error.offset !== undefined) throw error
+    if (current === undefined && code === 'INVALID_TIMESTAMP') throw error
     this.#close(task, error)
     if (isDamage(error) || isSchemaMissing(error)) return this.#warn(`restarts partition ${partition}`, error)
-    if (current === undefined || (current.offset === barrier?.offset && current.topic === barrier.topic)) throw error
+    if (current === undefined || current === barrier || code === 'STALLED' || this.#stopping.aborted) throw error
     this.#barriers.set(partition, current)
     this.#isWoken = true
   }
@@ -161,7 +186,7 @@ export class Member {
         admit: () => this.#checkInputs(),
       })
       for (const task of tasks) task.enlist(offsets)
-      await runner.commit(buffers, [offsets])
+      await untilAborted(runner.commit(buffers, [offsets], { signal: this.#overdue.signal }), this.#overdue.signal)
       for (const task of tasks) task.onCommitted()
       this.#failureCount = 0
     } catch (error) {

@@ -85,7 +85,10 @@ export class GroupProcessor implements Processor<unknown, unknown, unknown> {
     const session = new GroupSession(this.#client, subscriptionTo([...this.#refs.values()]), this.#settings, emitter)
     try {
       const plan = await untilAborted(planOf(this.#client, this.#refs, this.#options), signal)
-      const member = (this.#member = new Member({ plan, handlers, session, runner, files }, signal))
+      const member = (this.#member = new Member(
+        { plan, handlers, session, runner, files, stallTimeoutMs: this.#settings.stallTimeoutMs },
+        signal,
+      ))
       for (const event of ['assigned', 'revoked', 'paused'] as const) emitter.on(event, member.wake)
       await untilAborted(session.start('manual'), signal)
       await member.run()

@@ -28,6 +28,7 @@ export interface TaskParts {
   readonly session: GroupSession<unknown, unknown>
   readonly runner: TransactionRunner
   readonly files: SqliteFiles
+  readonly stallTimeoutMs: number
   readonly wake: () => void
 }
 
@@ -43,10 +44,13 @@ export class Task implements ContextHost {
   readonly hasTimerHandler: boolean
   tx: TransactionBuffer
   isReady = false
+  /** Names the record or timer whose handler has failed in the previous task. The work before it is committed, and it is tried once more. */
+  readonly barrier: string | undefined
+  isAtBarrier = false
   /** Whether a handler was called since the last commit. */
-  hasCalled = false
-  /** The record whose handler was called last, unless that of a timer was. */
-  current: Message<unknown, unknown> | undefined
+  #hasCalled = false
+  /** The record or the id of the entry whose handler this step has called. */
+  #current: Message<unknown, unknown> | string | undefined
   readonly #parts: TaskParts
   readonly #closing = new AbortController()
   #file: StateFile | undefined
@@ -64,7 +68,8 @@ export class Task implements ContextHost {
   #restoring = 0
   #isHolding = false
 
-  constructor(parts: TaskParts, assigned: readonly PartitionState[]) {
+  constructor(parts: TaskParts, assigned: readonly PartitionState[], barrier: string | undefined) {
+    this.barrier = barrier
     const { plan, handlers, session, runner, wake } = parts
     this.#parts = parts
     this.partition = (assigned[0] as PartitionState).partition
@@ -90,9 +95,18 @@ export class Task implements ContextHost {
   }
 
   get hasChanges(): boolean {
-    if (!this.isReady || this.hasCalled) return this.isReady
+    if (!this.isReady || this.#hasCalled) return this.isReady
     const { offsets, timeMs } = this.#committed
     return this.#timeMs - timeMs >= IDLE_COMMIT_MS || this.inputs.all.some(({ assigned, offset }) => offset !== offsets[assigned.topic])
+  }
+
+  /** Names what this step has called a handler for. */
+  get current(): string | undefined {
+    const current = this.#current
+    if (current === undefined) return undefined
+    return typeof current === 'string'
+      ? `the entry ${current}`
+      : `the record ${current.topic}-${this.partition} at offset ${current.offset}`
   }
 
   get memoryBytes(): number {
@@ -130,7 +144,7 @@ export class Task implements ContextHost {
       checkAgreement(plan, checkpoint, input, committed[at]?.metadata ?? '')
       session.reader.seek({ topic, partition, offset: input.offset })
     }
-    this.#entries = new Entries(file)
+    this.#entries = new Entries(file, changelog.maxMessageBytes)
     this.#committed = { ...checkpoint, offsets: this.#offsets() }
     this.#terms = [...checkpoint.terms, [client.runtime.random.bytes(6).toString('hex'), checkpoint.count + 1] as const].slice(-TERMS_MAX)
     this.#timeMs = checkpoint.timeMs
@@ -147,27 +161,22 @@ export class Task implements ContextHost {
     if (idleMs > 0 && this.#timeMs >= 0) this.#advanceTo(this.#timeMs + idleMs)
   }
 
-  /**
-   * Calls one handler. Returns false if there is nothing to do now, or the next record is `barrier` and there are changes. It returns a promise
-   * only if the handler does.
-   */
-  step(barrier: Message<unknown, unknown> | undefined): boolean | Promise<boolean> {
-    this.current = undefined
-    const earlier = this.#entries.takeDue(this.watermarkMs)
+  /** Calls one handler. Returns false if there is nothing to do now, or it is at its barrier. It returns a promise only if the handler does. */
+  step(): boolean | Promise<boolean> {
+    this.#current = undefined
+    const earlier = this.#entries.firstDue(this.watermarkMs)
     if (earlier !== undefined) return this.#fire(earlier)
-    const input = this.inputs.next()
+    const input = this.inputs.next(this.#nowMs)
     if (input === undefined) return false
     const [message, timeMs] = [input.head as Message<unknown, unknown>, input.headMs as number]
     // An event cannot have happened after it was sent, so one wrong clock does not make the records of other keys late.
     if (message.value !== null) this.#advanceTo(Math.min(timeMs, message.timestamp))
-    const due = this.#entries.takeDue(this.watermarkMs)
+    const due = this.#entries.firstDue(this.watermarkMs)
     if (due !== undefined) return this.#fire(due)
-    if (message.offset === barrier?.offset && message.topic === barrier.topic && this.hasChanges) return false
+    if (!this.#begin(message)) return false
     const { handlers, plan } = this.#parts
     const undecodable = input.batch?.undecodable.get(message)
     const context = new Context(this, new KeyEntries(this.#entries, prefixOf(message.rawKey), plan.codecs), timeMs, message)
-    this.current = message
-    this.hasCalled = true
     input.advance()
     if (undecodable !== undefined) return ended(context, undecodable())
     return ended(context, message.value === null ? handlers.tombstone?.(message as never, context) : handlers.record(message, context))
@@ -230,7 +239,7 @@ export class Task implements ContextHost {
     file.commit()
     this.#committed = this.#committing.checkpoint
     this.tx = runner.createBuffer(Number.POSITIVE_INFINITY)
-    this.hasCalled = false
+    this.#hasCalled = this.isAtBarrier = false
     this.hold(false)
     const nowMs = client.runtime.clock.monotonic()
     if (nowMs - this.#resume.askedMs < RESUME_INTERVAL_MS) return
@@ -251,14 +260,24 @@ export class Task implements ContextHost {
     this.hold(false)
   }
 
+  /** Returns false if the changes must be committed first. */
+  #begin(current: Message<unknown, unknown> | string): boolean {
+    this.#current = current
+    this.isAtBarrier = this.barrier !== undefined && this.current === this.barrier && this.hasChanges
+    this.#hasCalled ||= !this.isAtBarrier
+    return !this.isAtBarrier
+  }
+
   #advanceTo(timeMs: number): void {
     if (timeMs > this.#timeMs) this.#timeMs = Math.max(this.#timeMs, Math.min(timeMs, this.#nowMs))
   }
 
   #fire({ id, dueMs, bytes }: Entry): boolean | Promise<boolean> {
     const { handlers, plan } = this.#parts
+    if (!this.#begin(id)) return false
     const { prefix, key: rawKey, slot } = parseId(id)
     const context = new Context(this, new KeyEntries(this.#entries, prefix, plan.codecs), dueMs as number)
+    context.entries.setBytes(slot, undefined)
     const isTimer = slot[0] === TIMER_KIND
     if ((isTimer ? handlers.timer : handlers.expired) === undefined)
       throw new TidemarkError(
@@ -268,7 +287,6 @@ export class Task implements ContextHost {
     const call = (key: unknown): unknown =>
       isTimer ? handlers.timer?.({ key, at: context.time }, context) : handlers.expired?.({ key, slot, bytes }, context)
     const key = plan.decodeKey(rawKey)
-    this.hasCalled = true
     return ended(context, key instanceof Promise ? key.then(call) : call(key))
   }
 

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { json, type ProcessorHandlers, type Tidemark, topic } from '../../../client/index.ts'
-import { isFrom, lookup, sessions, tumbling } from '../../../client/streams/index.ts'
+import { isFrom, join as joinTopics, lookup, sessions, tumbling } from '../../../client/streams/index.ts'
 import { startTidemark } from '../../../testing/index.ts'
 import { Bucket } from '../archive/archive-support.ts'
 import { failureOf, fromAllNodes, times } from '../jobs/job-support.ts'
@@ -165,6 +165,44 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       lookup(names, { key: (message) => (isFrom(message, In) ? 'own' : 'other'), value: (at, row) => `${at}${row ?? ''}`, to: Out }),
     )
     await until(['a="1Ada"', 'b="2"', 'b="3"', 'a="4Ada"', 'a="5Ada"', 'b="6"'])
+  })
+})
+
+describe('one node', () => {
+  const shared = shareCluster(OPEN_NODE.deploy)
+
+  it('joins the records behind one from the future', async () => {
+    const [{ name, In, Out, directory, send, until }, other] = [await open(shared().tm), await open(shared().tm)]
+    await send('fast', Date.now() + 1000 * HOUR_MS)
+    const pairs: string[] = []
+    for (const key of 'abc') {
+      const at = Date.now()
+      await Promise.all([send(key, at), other.send(key, at)])
+      pairs.push(`${key}=0`)
+      await expect.poll(() => Date.now()).toBeGreaterThan(at + 600)
+    }
+    await using processor = shared().tm.processor([In, other.In], { group: name, directory, grace: 500, time: ({ value }) => value })
+    void processor.run(joinTopics(In, other.In, { within: 1, value: (left, right) => left - right, to: Out }))
+    await until(pairs)
+  })
+
+  it.each<[string, Handlers['record'], string]>([
+    ['a timer throws', (_, { timers }) => timers.set(0), 'OWN: timer'],
+    ['state is too large', (_, { state }) => state.set('x'.repeat(1_200_000)), 'RECORD_TOO_LARGE: the state of key "b" has 1200002 bytes'],
+  ])('commits the earlier records if %s', async (_, record, message) => {
+    const { start, send, counter, until } = await open(shared().tm)
+    for (const key of 'aab') await send(key)
+    const timer = () => Promise.reject(Object.assign(new Error('timer'), { code: 'OWN' }))
+    const { failure } = start({ timer, record: (one, context) => (one.key === 'a' ? counter.record(one, context) : record(one, context)) })
+    expect(await failure).toContain(message)
+    await until(['a=1', 'a=2'])
+  })
+
+  it('names the record of a handler that does not return', async () => {
+    const { name, start, send } = await open(shared().tm)
+    await send('a')
+    const { failure } = start({ record: () => new Promise(() => {}) }, { stallTimeout: '1s' })
+    expect(await failure).toContain(`STALLED: the handler of the record ${name}-0 at offset 0`)
   })
 })
 

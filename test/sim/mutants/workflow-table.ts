@@ -71,7 +71,7 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
     file: 'client/workflow/execution.ts',
     find: '    this.#worker.checkLease(held)\n',
     replace: '',
-    tests: GENERATED,
+    tests: SCENARIOS,
   },
   {
     id: 'WF09',

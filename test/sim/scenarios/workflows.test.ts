@@ -87,6 +87,23 @@ it('records nothing of a worker that has lost its lease', () =>
     expect(await s.cluster.run(runs.flow.result('a'))).toBe('current')
   }))
 
+it('starts no step in a worker that thaws after its lease has expired', () =>
+  withRuns(async (s, runs) => {
+    const calls: string[] = []
+    const work = (worker: string) => (_: unknown, run: AnyRun) => run.step('a', () => 1).then(() => run.step('b', () => calls.push(worker)))
+    const answers = s.cluster.network.hold(({ path, isAnswer }) => path.endsWith('/AppendToRuns') && isAnswer)
+    const frozen = runs.work(work('frozen'))
+    await runs.start('a')
+    await s.until('the response is in flight', () => answers.count > 0)
+    frozen.pause()
+    answers.release()
+    runs.work(work('current'))
+    await s.cluster.run(runs.flow.result('a'))
+    frozen.resume()
+    await s.advance(1000)
+    expect(calls).toEqual(['current'])
+  }))
+
 it('wakes a run whose event arrives while it is being suspended', () =>
   withRuns(async (s, runs) => {
     const { promise, resolve } = Promise.withResolvers<void>()
