@@ -22,6 +22,8 @@ interface Cell {
   codec: EntryCodec<unknown> | undefined
 }
 
+type Change = Omit<Entry, 'bytes'> & { readonly bytes: Buffer | null }
+
 const BYTES: EntryCodec<Buffer> = { encode: (bytes) => bytes, decode: (bytes) => bytes }
 
 /** The approximate memory use of an entry beside its bytes. */
@@ -36,7 +38,9 @@ export class Entries {
   readonly #bytesMax: number
   #cells = new Map<string, Cell>()
   #unwritten: Cell[] = []
-  #changes = new Map<string, Omit<Entry, 'bytes'> & { readonly bytes: Buffer | null }>()
+  #changes = new Map<string, Change>()
+  /** The changes of the last commit. Most of those entries are usually changed again. */
+  #recent = new Map<string, Change>()
 
   /** `bytesMax` is the maximum size of a record in the changelog. */
   constructor(file: StateFile, bytesMax: number) {
@@ -48,7 +52,8 @@ export class Entries {
   get<T>(id: string, codec: EntryCodec<T>): T | undefined {
     const cell = this.#cells.get(id)
     if (cell !== undefined) return cell.value as T | undefined
-    const bytes = this.#file.get(id)
+    const recent = this.#recent.get(id)
+    const bytes = recent === undefined ? this.#file.get(id) : (recent.bytes ?? undefined)
     const value = bytes && codec.decode(bytes)
     this.memoryBytes += bytes?.length ?? 0
     this.#addCell(id).value = value
@@ -81,13 +86,13 @@ export class Entries {
   }
 
   /** Writes the changes to the file, and returns the last one of each entry. */
-  takeChanges(): Iterable<Omit<Entry, 'bytes'> & { readonly bytes: Buffer | null }> {
+  takeChanges(): Iterable<Change> {
     this.#write()
-    const changes = this.#changes
+    this.#recent = this.#changes
     this.#changes = new Map()
     this.#cells = new Map()
     this.memoryBytes = 0
-    return changes.values()
+    return this.#recent.values()
   }
 
   #checked(id: string, bytes: Buffer): Buffer {
@@ -108,7 +113,9 @@ export class Entries {
       const { id, dueMs, value, codec } = cell
       const bytes = value === undefined ? null : this.#checked(id, (codec as EntryCodec<unknown>).encode(value))
       cell.codec = undefined
-      this.#file.put(id, dueMs, bytes)
+      const stored = this.#changes.get(id) ?? this.#recent.get(id)
+      if (bytes !== null && stored?.bytes && stored.dueMs === dueMs) this.#file.update(id, bytes)
+      else this.#file.put(id, dueMs, bytes)
       this.#changes.set(id, { id, dueMs, bytes })
     }
   }

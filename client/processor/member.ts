@@ -13,8 +13,8 @@ import { isDamage } from './state-file.ts'
 import { Task, type TaskParts } from './task.ts'
 import type { ProcessorPartition } from './types.ts'
 
-/** A round ends after this time, or once its changes use this much memory. */
-const ROUND_MS = 100
+/** A round ends when no record is left. With a backlog, it ends after this time, or once its changes use this much memory. */
+const ROUND_MS = 500
 const ROUND_BYTES = 16 * 1024 * 1024
 
 /** How long closing waits for a handler and for the last commit. */

@@ -25,6 +25,7 @@ const SCHEMA = `
 const STATEMENTS = {
   get: 'SELECT bytes FROM entries WHERE id = ?',
   put: 'INSERT INTO entries VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET dueMs = excluded.dueMs, bytes = excluded.bytes',
+  update: 'UPDATE entries SET bytes = ? WHERE id = ?',
   delete: 'DELETE FROM entries WHERE id = ?',
   range: 'SELECT * FROM entries WHERE id >= ? AND id < ? ORDER BY id LIMIT ?',
   firstDue: 'SELECT * FROM entries WHERE dueMs IS NOT NULL ORDER BY dueMs, id LIMIT 1',
@@ -77,6 +78,11 @@ export class StateFile {
   put(id: string, dueMs: number | null, bytes: Buffer | null): void {
     if (bytes === null) this.#statements.delete.run(id)
     else this.#statements.put.run(id, dueMs, bytes)
+  }
+
+  /** Cheaper than `put` for an entry that exists and keeps its due time. */
+  update(id: string, bytes: Buffer): void {
+    this.#statements.update.run(bytes, id)
   }
 
   /** The first entries whose ids are at least `from` and below `to`. A `limit` of -1 selects all. */
