@@ -1,6 +1,6 @@
 /**
  * Compares a tumbling count by `tm.processor` with one by Kafka Streams, on the same tidemark node. Both process exactly once, in one
- * thread, with their default store, and send only final results. Needs Java and Maven.
+ * thread, with their default store, and send only final results. Needs Java and Kafka's jars.
  *
  *   node scripts/run.mjs scripts/bench/peers/windows.ts [--records 2000000] [--rounds 1]
  */
@@ -8,8 +8,6 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { type Tidemark, topic } from '../../../client/index.ts'
-import { installKafkaStreams } from '../../../test/interop/streams-comparison/kafka-streams.ts'
-import { committedCount } from '../../../test/interop/streams-comparison/processor.ts'
 import { chanceOf } from '../../../test/support/random.ts'
 import { countOf, flagsOf } from '../../flags.ts'
 import { inDirectory, median, reportGoal, withNode } from '../harness.ts'
@@ -36,13 +34,12 @@ interface Input {
 
 const { values } = flagsOf({ options: { records: { type: 'string', default: '2000000' }, rounds: { type: 'string', default: '1' } } })
 const [recordCount, rounds] = [countOf('records', values.records, 200_000), countOf('rounds', values.rounds, 1)]
-const libraries = join(await installKafkaStreams(), 'libraries')
 const textTopic = (name: string) => topic(name, { key: 'string', value: 'string' })
 
 await inDirectory((directory) =>
   withNode(async (tm, { address }) => {
     const [warmUp, input] = [await fill(tm, 'warm-up', Math.ceil(recordCount / 4)), await fill(tm, 'events', recordCount)]
-    const [ours, java] = [await windowClient(address), new JavaProgram('WindowCount.java', libraries)]
+    const [ours, java] = [await windowClient(address), new JavaProgram('WindowCount.java')]
     const theirs: WindowCounter = {
       start: (job) => java.run('start', address, job.group, job.input, job.output, job.directory, job.windowMs, job.graceMs),
       stop: () => java.run('stop'),
@@ -103,7 +100,7 @@ async function rateOf(tm: Tidemark, counter: WindowCounter, group: string, input
   let first: typeof last | undefined
   while (last.count < input.recordCount) {
     await sleep(POLL_MS)
-    const [count, ms] = [await committedCount(tm, group), performance.now()]
+    const [count, ms] = [(await tm.admin.groups.offsets(group)).reduce((sum, { offset }) => sum + Number(offset), 0), performance.now()]
     if (count > last.count) last = { count, ms }
     else if (ms - last.ms > STALL_MS) throw new Error(`${group} has stalled after ${last.count} records`)
     if (count > 0) first ??= last

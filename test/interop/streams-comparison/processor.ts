@@ -60,7 +60,7 @@ export async function runProcessor(tm: Tidemark, directory: string, shape: Shape
 }
 
 /** The sum of a group's committed offsets. */
-export async function committedCount(tm: Tidemark, group: string): Promise<number> {
+async function committedCount(tm: Tidemark, group: string): Promise<number> {
   return (await tm.admin.groups.offsets(group)).reduce((sum, { offset }) => sum + Number(offset), 0)
 }
 
