@@ -226,9 +226,11 @@ function configsOf(options: CreateTopicOptions): Record<string, string> {
 
 /** Returns the metadata of a topic, which it creates if it does not exist. */
 export async function ensureTopic(client: ClusterClient, name: string, options: CreateTopicOptions): Promise<TopicInfo> {
-  const ignoring = (code: ErrorCode) => (error: unknown) => (TidemarkError.from(error).code === code ? undefined : Promise.reject(error))
+  const ignoring = (code: ErrorCode) => (error: unknown) => {
+    if (TidemarkError.from(error).code !== code) throw error
+  }
   const existing = await client.refresh(name).catch(ignoring('UNKNOWN_TOPIC'))
-  if (existing !== undefined) return existing
+  if (existing) return existing
   await createTopic(client, name, options).catch(ignoring('TOPIC_ALREADY_EXISTS'))
   return client.refresh(name)
 }

@@ -115,7 +115,7 @@ function output(exchange: Exchange, broker: Broker, context: RequestContext, top
     const describe = async (maxWaitMs = 0, signal = caller.signal) => {
       const request = { ...queue, ...selectionOf({ ...queue, id, offset }), maxWaitMs, finishedOnly: false }
       const [job] = (await describeJobs({ ...caller, signal }, broker, request)) as [JobStatus]
-      if (job.state === 'unknown' || job.state === 'expired') throw missingResultError(name, job)
+      if (job.state === 'unknown' || job.state === 'expired') throw missingResultError(name, job) as TidemarkError
       return { ...job, ...(job.duplicateOf ?? { partition: job.id === undefined ? queue.partition : parseJobId(job.id).partition }) }
     }
     const finished = async (signal: AbortSignal): ReturnType<typeof describe> => {

@@ -14,7 +14,7 @@ interface Calls {
 }
 
 /** `address` is what the server's clients need. The result runs one workflow to its end. */
-type Open = (address: string) => Promise<(steps: number) => Promise<unknown>>
+type Open = (address: string) => Promise<(steps: number) => PromiseLike<unknown>>
 
 const CONCURRENCY = 100
 

@@ -65,7 +65,7 @@ export class Runs {
     for (const [at, id] of ids.entries()) {
       const values = records.filter(({ key }) => [id, `${id} child`].includes(String(key))).map(({ value }) => String(value))
       if (values.join() !== results[at]?.join())
-        this.#verdict.fail('wrong-run', `${id} has the result ${results[at]}, and the records ${values}`)
+        this.#verdict.fail('wrong-run', `${id} has the result ${String(results[at])}, and the records ${String(values)}`)
       this.#verdict.count('runs compared')
     }
   }
