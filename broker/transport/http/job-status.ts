@@ -1,4 +1,5 @@
 /** The requests about one job, which is identified by its id, or by its group, partition and offset. */
+import type { TidemarkError } from '../../../protocol/errors.ts'
 import { isUtf8 } from 'node:buffer'
 import { JournalSelection } from '../../../protocol/gen/tidemark/v1/journals.ts'
 import { qualifiedId, queueRefOf } from '../../../protocol/jobs/custom-ids.ts'

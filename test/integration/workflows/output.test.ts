@@ -10,7 +10,10 @@ const chunk = (value: unknown, step?: string) => ({ type: 'chunk', value, ...(st
 
 async function eventsOf(cluster: Deployment, path: string, lastId?: string): Promise<OutputItem[]> {
   const response = await cluster.fetch(path, { headers: { accept: 'text/event-stream', ...(lastId && { 'last-event-id': lastId }) } })
-  return Array.from((await response.text()).matchAll(/^id: (.+)\ndata: (.+)$/gm), ([, id, data]) => ({ id, ...JSON.parse(data!) }))
+  const text = await response.text()
+  expect(response.status, text).toBe(200)
+  expect(text).not.toContain('event: error')
+  return Array.from(text.matchAll(/^id: (.+)\ndata: (.+)$/gm), ([, id, data]) => ({ id, ...JSON.parse(data!) }))
 }
 
 describe.each(TOPOLOGIES)('$name', (topology) => {
