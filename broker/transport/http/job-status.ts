@@ -128,7 +128,8 @@ function output(exchange: Exchange, broker: Broker, context: RequestContext, top
     }
     const read = (job: string, from: number, signal?: AbortSignal) => {
       const request = { ...queue, cursors: [{ id: job, from, selection: JournalSelection.OUTPUT }], maxWaitMs: signal ? LONG_WAIT_MS : 0 }
-      return nextPage(signal ?? caller.signal, () => readJobOutput({ ...caller, signal: signal ?? caller.signal }, broker, request))
+      const own = { ...caller, signal: signal ?? caller.signal }
+      return nextPage(broker.router, own, () => readJobOutput(own, broker, request))
     }
     return streamOutput<JobStatus>(exchange, query.from, caller.signal, {
       check: describe,

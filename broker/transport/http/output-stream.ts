@@ -6,6 +6,8 @@ import { fromErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import type { OutputEvent } from '../../../protocol/journals/output.ts'
 import { cancelled } from '../../../protocol/retry.ts'
 import type { Sent } from '../../records/method.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { Router } from '../../records/router.ts'
 import { errorEvent, KEEP_ALIVE_MS, writeHead } from './event-stream.ts'
 import type { Exchange } from './exchange.ts'
 import { interruptionOf } from './long-request.ts'
@@ -22,6 +24,8 @@ export const OUTPUT_STREAM = {
 const END = 'end'
 
 export const LONG_WAIT_MS = 20_000
+
+type Poll = () => Promise<Sent<ReadJournalsResponse>>
 
 export interface Output<Outcome> {
   /** Rejects if the job or run is unknown. */
@@ -58,17 +62,27 @@ export async function streamOutput<Outcome>(
 }
 
 /** Repeats a long poll for one journal until it returns a page. */
-export async function nextPage(signal: AbortSignal, poll: () => Promise<Sent<ReadJournalsResponse>>): Promise<JournalPage> {
-  while (!signal.aborted) {
-    const page = pageOf(await poll())
+export async function nextPage(router: Router, caller: RequestContext, poll: Poll): Promise<JournalPage> {
+  while (!caller.signal.aborted) {
+    const page = await pageOf(router, caller, poll)
     if (page !== undefined) return page
   }
-  throw cancelled(signal)
+  throw cancelled(caller.signal)
 }
 
-export function pageOf({ pages: [page] }: Sent<ReadJournalsResponse>): JournalPage | undefined {
-  if (page?.error !== undefined) throw fromErrorDetail(page.error)
-  return page as JournalPage | undefined
+/** A page can have an error of its own, as while its coordinator is loading. The time for retries counts from the first one. */
+export async function pageOf(router: Router, caller: RequestContext, poll: Poll): Promise<JournalPage | undefined> {
+  const attempt = async (): Promise<JournalPage | undefined> => {
+    const [page] = (await poll()).pages
+    if (page?.error !== undefined) throw fromErrorDetail(page.error)
+    return page as JournalPage | undefined
+  }
+  try {
+    return await attempt()
+  } catch (error) {
+    if (!TidemarkError.from(error).retriable) throw error
+    return router.retry(caller, router.failoverMs, attempt)
+  }
 }
 
 function dataOf(event: OutputEvent<never> & { readonly type: 'chunk' | 'retry' }): string {

@@ -171,7 +171,7 @@ function replyStatus(exchange: Exchange, httpStatus: number, run: RunStatus): vo
 async function history(exchange: Exchange, broker: Broker, context: RequestContext, workflow: string): Promise<void> {
   const id = idOf(queryOf(exchange.request, RUN).id)
   const steps = await readHistory(await describeRun(context, broker, { workflow, id }), (from) =>
-    nextPage(context.signal, () => readRuns(context, broker, { workflow, cursors: [{ id, from, selection: 0 }], maxWaitMs: 0 })),
+    nextPage(broker.router, context, () => readRuns(context, broker, { workflow, cursors: [{ id, from, selection: 0 }], maxWaitMs: 0 })),
   )
   reply(
     exchange,
@@ -185,7 +185,9 @@ function result(exchange: Exchange, broker: Broker, context: RequestContext, wor
   const query = queryOf(exchange.request, RESULT)
   const [id, maxWaitMs] = [idOf(query.id), durationOf(query.wait ?? 0, 'wait')]
   return runLongRequest(broker, context, permissionsOf(workflow, 'read'), async (caller) => {
-    const page = pageOf(await readRuns(caller, broker, { workflow, cursors: [{ id, selection: JournalSelection.OUTCOME }], maxWaitMs }))
+    const page = await pageOf(broker.router, caller, () =>
+      readRuns(caller, broker, { workflow, cursors: [{ id, selection: JournalSelection.OUTCOME }], maxWaitMs }),
+    )
     throwIfRevoked(caller.signal)
     const run = page?.outcome === undefined ? await describeRun(caller, broker, { workflow, id }) : undefined
     const outcome = page?.outcome ?? run?.outcome
@@ -206,7 +208,7 @@ function output(exchange: Exchange, broker: Broker, context: RequestContext, wor
       readRuns(caller, broker, { workflow, cursors: [{ id, from, selection: JournalSelection.OUTPUT }], maxWaitMs: LONG_WAIT_MS })
     return streamOutput<RunEnded>(exchange, query.from, caller.signal, {
       check: () => describeRun(caller, broker, { workflow, id }),
-      follow: (last) => followRun((from) => nextPage(caller.signal, () => poll(from)), last),
+      follow: (last) => followRun((from) => nextPage(broker.router, caller, () => poll(from)), last),
       endOf: ({ state, error, result: value }) => withValues({ type: 'end', state, reason: error?.message }, { result: value }),
     })
   })
