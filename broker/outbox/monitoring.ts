@@ -50,8 +50,7 @@ function rowsOf({ groups, time }: GroupLagDeps): Row[] {
 }
 
 function shownRows(broker: GroupLagDeps, scrape: Scrape): readonly Row[] | undefined {
-  const rows = rowsOf(broker).filter(({ group }) => scrape.context.access.allows('describe', 'group', group))
-  return unlessEmpty(worstRows(rows, scrape, ({ lagMs, silentMs, refused }) => lagMs + silentMs + refused * STALLED_MS))
+  return unlessEmpty(worstRows(rowsOf(broker), scrape, ({ lagMs, silentMs, refused }) => lagMs + silentMs + refused * STALLED_MS))
 }
 
 const OUTBOXES: ResourceType<Row> = {

@@ -42,7 +42,7 @@ function shownRows({ groups, view }: GroupLagDeps, scrape: Scrape): readonly Row
     for (const [group, { state }] of shard.entities)
       for (const [key, { metadata }] of state.offsets) {
         const report = metadata === '' ? undefined : parseProcessorReport(metadata)
-        if (report === undefined || !scrape.context.access.allows('describe', 'group', group)) continue
+        if (report === undefined) continue
         const [topic = '', partition] = [view.image.topicNamesById.get(topicIdOf(key)), partitionOf(key)]
         rows.set(`${partition} ${group}`, { ...report, group, topic, partition })
       }

@@ -62,8 +62,7 @@ function rowsOf({ view, workflows }: WorkflowMonitoringDeps): Row[] {
 }
 
 function shownRows(broker: WorkflowMonitoringDeps, scrape: Scrape): readonly Row[] | undefined {
-  const rows = rowsOf(broker).filter(({ topic }) => scrape.context.access.allows('describe', 'group', topic))
-  return unlessEmpty(worstRows(rows, scrape, ({ unresolved, oldestWaitingMs }) => unresolved + oldestWaitingMs))
+  return unlessEmpty(worstRows(rowsOf(broker), scrape, ({ unresolved, oldestWaitingMs }) => unresolved + oldestWaitingMs))
 }
 
 const WORKFLOWS: ResourceType<Row> = {

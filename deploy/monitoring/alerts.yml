@@ -471,7 +471,7 @@ groups:
           severity: warning
         annotations:
           summary: "A run of workflow {{ $labels.workflow }} has waited over 15 minutes for a worker."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#stuck-workflow"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#workflow-backlog"
 
       - alert: TidemarkWorkflowRunsFailed
         expr: sum by (cluster, workflow) (tidemark_workflow_runs_unresolved) > 0
@@ -480,7 +480,7 @@ groups:
           severity: warning
         annotations:
           summary: "Workflow {{ $labels.workflow }} has failed runs that must be retried or cancelled."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#stuck-workflow"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#failed-workflow-runs"
 
       - alert: TidemarkOutboxStalled
         expr: max by (cluster, group) (tidemark_outbox_lag_seconds + tidemark_outbox_last_report_seconds) > 300
@@ -498,7 +498,7 @@ groups:
           severity: warning
         annotations:
           summary: "The outbox of group {{ $labels.group }} has refused rows that must be retried or dropped."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#stuck-outbox"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#refused-outbox-rows"
 
       - alert: TidemarkProcessorLateRecords
         expr: sum by (cluster, group) (delta(tidemark_processor_late_records[15m])) > 0

@@ -734,7 +734,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, workflow: order }
             exp_annotations:
               summary: A run of workflow order has waited over 15 minutes for a worker.
-              runbook_url: docs/operations/application-alerts.md#stuck-workflow
+              runbook_url: docs/operations/application-alerts.md#workflow-backlog
       - { alertname: TidemarkWorkflowRunsFailed, eval_time: 4m, exp_alerts: [] }
       - alertname: TidemarkWorkflowRunsFailed
         eval_time: 5m
@@ -742,7 +742,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, workflow: order }
             exp_annotations:
               summary: Workflow order has failed runs that must be retried or cancelled.
-              runbook_url: docs/operations/application-alerts.md#stuck-workflow
+              runbook_url: docs/operations/application-alerts.md#failed-workflow-runs
 
   - name: an outbox is stuck, and a processor gets late records
     interval: 1m
@@ -779,7 +779,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, group: bad }
             exp_annotations:
               summary: The outbox of group bad has refused rows that must be retried or dropped.
-              runbook_url: docs/operations/application-alerts.md#stuck-outbox
+              runbook_url: docs/operations/application-alerts.md#refused-outbox-rows
       - { alertname: TidemarkProcessorLateRecords, eval_time: 4m, exp_alerts: [] }
       - alertname: TidemarkProcessorLateRecords
         eval_time: 7m

@@ -2,10 +2,11 @@
 import { mkdtempSync, readdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { DatabaseSync } from 'node:sqlite'
 import { pathToFileURL } from 'node:url'
 import { expect, it, onTestFinished } from 'vitest'
 import { API_VERSIONS } from '../../../broker/transport/kafka/schemas/metadata.ts'
-import type { Tidemark } from '../../../client/index.ts'
+import { sqliteOutbox, type Tidemark } from '../../../client/index.ts'
 import { root } from '../../../scripts/tools.ts'
 import { type PrometheusApi, promtool, requirePrometheus, startPrometheus } from '../../support/prometheus.ts'
 import { RawClient } from '../../support/raw-kafka-client.ts'
@@ -19,13 +20,13 @@ import { OPEN_NODE } from '../topologies.ts'
 
 const SLOW = { interval: 500, timeout: 60_000 }
 
-/** Names that look like metrics but are not: a label and the table of the offset stores. */
-const NOT_METRICS = ['tidemark_docs_url', 'tidemark_offsets']
+/** Names that look like metrics but are not: a label, and the tables of the offset stores and the outbox. */
+const NOT_METRICS = ['tidemark_docs_url', 'tidemark_offsets', 'tidemark_outbox', 'tidemark_outbox_relay']
 
 type Labels = Readonly<Record<string, string>>
 
 /** Uses every feature that has metrics, and dead-letters one job. */
-async function useFeatures(tm: Tidemark, receiver: Receiver): Promise<void> {
+async function useFeatures(tm: Tidemark, receiver: Receiver, directory: string): Promise<void> {
   for (const topic of ['orders', 'copies']) await tm.admin.createTopic(topic, { partitions: 1 })
   await tm.admin.alterConfigs('orders', { set: { 'backlog.max.records': '1000' } })
   await tm.admin.push.create('hooks', { topic: 'orders', url: receiver.url })
@@ -49,6 +50,19 @@ async function useFeatures(tm: Tidemark, receiver: Receiver): Promise<void> {
     break
   }
   await receiver.count(1)
+  await using processor = tm.processor('orders', { group: 'totals', directory })
+  const [handled, relaying] = [Promise.withResolvers<void>(), new AbortController()]
+  void processor.run({ record: () => handled.resolve() })
+  const outbox = sqliteOutbox(new DatabaseSync(':memory:'))
+  const relayed = outbox.relay(tm, { signal: relaying.signal })
+  await handled.promise
+  const hasReported = async (): Promise<boolean> => {
+    const group = (await tm.admin.groups.list()).find((one) => one.group.startsWith('outbox.'))?.group
+    return group !== undefined && (await tm.admin.groups.offsets(group)).some(({ metadata }) => metadata !== '')
+  }
+  await expect.poll(hasReported, SLOW).toBe(true)
+  relaying.abort()
+  await relayed
 }
 
 /** Writes the shipped files with this cluster's addresses and credentials, and with shorter intervals. */
@@ -109,7 +123,7 @@ it('Prometheus serves every dashboard query, and alerts on the first dead letter
   const config = await writeConfig(directory, cluster)
   promtool(programs, 'check', 'config', config)
   const api = await startPrometheus(programs, config)
-  await useFeatures(cluster.tm, receiver)
+  await useFeatures(cluster.tm, receiver, directory)
   using kafka = await RawClient.connect(cluster.nodes[0]?.port ?? 0)
   await kafka.ask(API_VERSIONS, 3, { clientSoftwareName: 'test', clientSoftwareVersion: '1' })
   const token = await cluster.tm.admin.users.createToken('app', 'amqp')
