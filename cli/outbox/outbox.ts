@@ -1,7 +1,9 @@
 /** `tidemark outbox …`: relays and inspects an outbox in an application's database. */
 import { existsSync } from 'node:fs'
 import { type Command, Option } from 'commander'
-import { type Outbox, postgresOutbox, sqliteOutbox } from '../../client/index.ts'
+import { postgresOutbox } from '../../client/outbox/postgres.ts'
+import { sqliteOutbox } from '../../client/outbox/sqlite.ts'
+import type { Outbox } from '../../client/outbox/types.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { formatDuration } from '../../protocol/text/units.ts'
 import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
