@@ -132,11 +132,13 @@ describe('the packed package', () => {
           .slice(0, name.startsWith('@') ? 2 : 1)
           .join('/'),
       )
-    const { dependencies, optionalDependencies } = JSON.parse(await readFile(join(installed, 'package.json'), 'utf8'))
+    const { dependencies, optionalDependencies, peerDependencies } = JSON.parse(await readFile(join(installed, 'package.json'), 'utf8'))
     // The bundled grpc-js is declared for audits, which must see the version that is in use.
     const licenses = await readFile(join(installed, 'dist/library/licenses.txt'), 'utf8')
     expect(licenses).toContain(`@grpc/grpc-js ${dependencies['@grpc/grpc-js']} (`)
-    expect([...new Set([...packages, '@grpc/grpc-js'])].sort()).toEqual(Object.keys({ ...dependencies, ...optionalDependencies }).sort())
+    expect([...new Set([...packages, '@grpc/grpc-js'])].sort()).toEqual(
+      Object.keys({ ...dependencies, ...optionalDependencies, ...peerDependencies }).sort(),
+    )
   })
 
   it('has a command that prints its version', async () => {

@@ -157,7 +157,7 @@ export function describeToolchains(packed: () => Packed): void {
       const { stdout } = await runOk('du', ['-sk', 'node_modules'], within('client'))
       console.log(`the installed client has ${Number.parseInt(stdout, 10)} KiB`)
       const packages = (await readdir(path('client/node_modules'))).filter((name) => !name.startsWith('.'))
-      expect(packages).toEqual(['lz4js', 'murmurhash3js', 'snappyjs', 'tidemark-client', 'workerpool'])
+      expect(packages).toEqual(['lru-cache', 'lz4js', 'murmurhash3js', 'snappyjs', 'tidemark-client', 'workerpool'])
       expect(await readFile(path('client/package-lock.json'), 'utf8')).not.toContain('hasInstallScript')
       const files = await readdir(path('client/node_modules'), { recursive: true })
       expect(files.filter((file) => /\.(node|gyp)$/.test(file))).toEqual([])
