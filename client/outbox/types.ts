@@ -86,7 +86,7 @@ export interface Outbox<Client, Done> {
   /** Creates the tables unless they exist. The first write and the relay do that too. */
   create(): Promise<void>
   /**
-   * Publishes and deletes committed rows until `signal` aborts or `tm` closes. Of all the relays of a table, one is active. It waits out
+   * Publishes and deletes committed rows until `signal` aborts or `tm` closes. Of all the relays of a table, one is active. It retries during
    * outages of the database and the cluster, and rejects for other errors.
    */
   relay(tm: Tidemark, options?: RelayOptions): Promise<void>
