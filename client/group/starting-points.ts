@@ -2,6 +2,7 @@
  * Resolves the start offsets of newly assigned partitions. In order of precedence: the application's offset store, the group's committed
  * offset, and the `start` option.
  */
+import type { CommittedOffset } from '../../protocol/gen/tidemark/v1/groups.ts'
 import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { encodeUuid } from '../../protocol/naming/ids.ts'
@@ -103,10 +104,15 @@ function callStore<Item, Result>(
  * Fetches the group's committed offsets for these partitions. Throws `STALE_MEMBER_EPOCH` if the responding node does not know that they
  * are assigned to this member, because such a node may also lack the latest commits.
  */
-async function committedOffsets(
+async function committedOffsets(partitions: readonly PartitionState[], parts: StartingPointParts): Promise<(number | undefined)[]> {
+  return (await fetchCommitted(partitions, parts)).map((found) => found?.offset)
+}
+
+/** The coordinator answers a member only when no transaction with these offsets is open. */
+export async function fetchCommitted(
   partitions: readonly PartitionState[],
-  { calls, memberId, signal }: StartingPointParts,
-): Promise<(number | undefined)[]> {
+  { calls, memberId, signal }: Pick<StartingPointParts, 'calls' | 'memberId' | 'signal'>,
+): Promise<(CommittedOffset | undefined)[]> {
   const requested = partitions.map(({ topic, topicId, partition, epoch }) => ({ topic, topicId, partition, assignedEpoch: epoch }))
   const responses = await Promise.all(
     inRequests(requested).map(async (part) => {
@@ -116,7 +122,7 @@ async function committedOffsets(
   )
   return responses.flat().map((found) => {
     if (found?.error !== undefined) throw fromErrorDetail(found.error)
-    return found?.offset
+    return found
   })
 }
 

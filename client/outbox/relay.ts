@@ -6,7 +6,6 @@
  * a consumer group's offset, so the group elects the active relay, and fences the transactions of a former one.
  */
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
-import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { backoffMs, sleep, untilAborted } from '../../protocol/retry.ts'
 import {
   formatReport,
@@ -26,6 +25,7 @@ import { OffsetEnlistment } from '../group/offset-enlistment.ts'
 import type { PartitionState } from '../group/partition-state.ts'
 import { GroupSession } from '../group/session.ts'
 import { groupSettings } from '../group/settings.ts'
+import { fetchCommitted } from '../group/starting-points.ts'
 import { subscriptionTo } from '../group/subscription.ts'
 import { transactionRunner } from '../transactions/lazy-runner.ts'
 import { isTransientFailure, TOPIC_CODES } from '../transactions/transient-errors.ts'
@@ -155,12 +155,8 @@ class Relay {
   /** Ends the batch that the database has on record. */
   async #recover(term: Term): Promise<void> {
     const { session, assigned, owner } = term
-    const { topic, topicId, partition, epoch: assignedEpoch } = assigned
     const begun = await this.#unlessStopped(this.#table.claim(owner))
-    // The coordinator answers a member only when no transaction with this offset is open.
-    const request = { group: session.calls.group, memberId: session.memberId, partitions: [{ topic, topicId, partition, assignedEpoch }] }
-    const [committed] = (await session.calls.call('fetchOffsets', request, { signal: this.#signal })).partitions
-    if (committed?.error !== undefined) throw fromErrorDetail(committed.error)
+    const [committed] = await fetchCommitted([assigned], { calls: session.calls, memberId: session.memberId, signal: this.#signal })
     this.#batch = parseReport(committed?.metadata ?? '')?.batch ?? '-'
     // This commit proves that no other relay was active since the claim, and that a refusal was not one of every transaction.
     await this.#report(term)

@@ -4,13 +4,13 @@
  */
 import { join } from 'node:path'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { formatProcessorReport, parseProcessorReport } from '../../protocol/transactions/processor-report.ts'
 import { LATEST, listOffsets } from '../consumer/positions.ts'
 import { StoredMessage } from '../consumer/messages.ts'
 import type { OffsetEnlistment } from '../group/offset-enlistment.ts'
 import type { PartitionState } from '../group/partition-state.ts'
 import type { GroupSession } from '../group/session.ts'
+import { fetchCommitted } from '../group/starting-points.ts'
 import type { TransactionBuffer } from '../transactions/buffer.ts'
 import type { TransactionRunner } from '../transactions/runner.ts'
 import type { Message } from '../types.ts'
@@ -124,15 +124,8 @@ export class Task implements ContextHost {
     const { client, changelog, directory } = plan
     const { signal } = this.#closing
     const { calls, memberId } = session
-    const partitions = this.inputs.all.map(({ assigned: { topic, topicId, partition, epoch } }) => ({
-      topic,
-      topicId,
-      partition,
-      assignedEpoch: epoch,
-    }))
-    // The coordinator answers a member only when no transaction with these offsets is open.
-    const committed = (await calls.call('fetchOffsets', { group: calls.group, memberId, partitions }, { signal })).partitions
-    for (const { error } of committed) if (error !== undefined) throw fromErrorDetail(error)
+    const partitions = this.inputs.all.map(({ assigned }) => assigned)
+    const committed = await fetchCommitted(partitions, { calls, memberId, signal })
     signal.throwIfAborted()
     const file = (this.#file = StateFile.open(this.#parts.files, join(directory, changelog.name, `${this.partition}.sqlite`)))
     const log = { client, topic: changelog.name, topicId: changelog.topicId, partition: this.partition, signal }
