@@ -16,6 +16,7 @@ import type { Partition } from '../partitions/partition.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { RecordReader } from '../queues/leader/record-reader.ts'
 import type { Router, Target } from '../records/router.ts'
+import { CombiningLog } from './combining-log.ts'
 import { JournalDraft } from './journal-draft.ts'
 import { type Journal, journalKey, outcomeKey, type StoredRecord } from './journal.ts'
 import { decodeStored, encodeStored } from './stored-records.ts'
@@ -46,6 +47,11 @@ export interface JournalKind<J extends Journal> {
   readonly written: (shard: JournalShard<J>, journal: J, records: readonly StoredRecord[]) => void
 }
 
+interface Opened {
+  readonly partition: Partition
+  readonly log: CombiningLog
+}
+
 /** The maximum number of tombstones that a shard writes in one tick. */
 const TOMBSTONES_PER_TICK = 5000
 
@@ -59,8 +65,8 @@ export class JournalStore<J extends Journal> {
   readonly #broker: JournalServices
   readonly #kind: JournalKind<J>
   readonly #shards: Shards<J, StoredRecord>
-  /** The partition of each shard that this node has opened. */
-  readonly #partitions = new Map<number, Partition>()
+  /** The partition and the log of each shard that this node has opened. */
+  readonly #opened = new Map<number, Opened>()
   readonly #unsubscribe: () => void
 
   constructor(broker: JournalServices, lease: CoordinatorLease, kind: JournalKind<J>) {
@@ -74,9 +80,11 @@ export class JournalStore<J extends Journal> {
       ...{ nodeId: config.nodeId, runtime, failingTasks, view, partitions, topic: this.topic, ...lease },
       kind: { ...kind, keyOf: ({ key }) => key, encode: encodeStored, decode: decodeStored, isBusy },
       openLog: (partition) => {
-        this.#partitions.set(partition.partition, partition)
+        const hasRoom = (): boolean => partition.log.unwrittenBytes <= partition.budget.maxBytes
+        const log = new CombiningLog(new PartitionShardLog(partition, runtime, time), () => partition.log.logEndOffset, hasRoom)
+        this.#opened.set(partition.partition, { partition, log })
         this.waiters.wakeAll()
-        return new PartitionShardLog(partition, runtime, time)
+        return log
       },
       prepare: () => time.whenKnown(runtime.clock.monotonic()),
       activated: (shard) => {
@@ -145,7 +153,7 @@ export class JournalStore<J extends Journal> {
   /** Like `Shard.change`. `decide` fills the draft, and returns a function that builds the response after the records are applied. */
   change<Result>(shard: JournalShard<J>, key: string, decide: (journal: J, draft: JournalDraft) => () => Result): Promise<Result> {
     return shard.change(key, (journal) => {
-      const draft = new JournalDraft(journal, this.#partitionOf(shard).log.logEndOffset, this.nowMs())
+      const draft = new JournalDraft(journal, this.#openedFor(shard).log.endOffset, this.nowMs())
       const respond = decide(journal, draft)
       const { records } = draft
       return {
@@ -197,7 +205,7 @@ export class JournalStore<J extends Journal> {
 
   /** Reads committed records, by offset. It omits those that exceed `maxBytes`, but not the first. */
   async read(shard: JournalShard<J>, offsets: Iterable<number>, maxBytes: number): Promise<Map<number, JournalRecord>> {
-    const reader = new RecordReader(this.#partitionOf(shard), this.#broker.readMemory)
+    const reader = new RecordReader(this.#openedFor(shard).partition, this.#broker.readMemory)
     try {
       const { records } = await reader.at(
         [...new Set(offsets)].sort((a, b) => a - b),
@@ -225,8 +233,8 @@ export class JournalStore<J extends Journal> {
     this.#shards.close(reason)
   }
 
-  #partitionOf({ partition }: JournalShard<J>): Partition {
-    return this.#partitions.get(partition) as Partition
+  #openedFor({ partition }: JournalShard<J>): Opened {
+    return this.#opened.get(partition) as Opened
   }
 
   #collectGarbage(shard: JournalShard<J>): void {
