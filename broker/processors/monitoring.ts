@@ -31,6 +31,11 @@ export const METRICS: Metrics<GroupLagDeps> = [
           help: 'Records that a processor has sent to its topic of late records since its state was created',
           read: ({ late }) => late,
         },
+        {
+          name: 'tidemark_processor_restoring_offsets',
+          help: 'Offsets of its state topic that a processor has yet to read before it resumes a partition, updated every 5 s',
+          read: ({ restoring }) => restoring,
+        },
       ],
     ),
   ]),

@@ -5,7 +5,7 @@
  * rows. After a failure or a takeover, the id that the cluster has tells whether the recorded batch was published. The id is the metadata of
  * a consumer group's offset, so the group elects the active relay, and fences the transactions of a former one.
  */
-import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
 import { backoffMs, sleep, untilAborted } from '../../protocol/retry.ts'
 import {
   formatReport,
@@ -19,7 +19,7 @@ import type { Timer } from '../../runtime/runtime.ts'
 import { ensureTopic } from '../admin/topic-changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { internalsOf, type Tidemark } from '../connect.ts'
-import { isFencing, notAssignedError } from '../group/commits.ts'
+import { notAssignedError } from '../group/commits.ts'
 import { GroupEmitter } from '../group/events.ts'
 import { OffsetEnlistment } from '../group/offset-enlistment.ts'
 import type { PartitionState } from '../group/partition-state.ts'
@@ -28,7 +28,7 @@ import { groupSettings } from '../group/settings.ts'
 import { fetchCommitted } from '../group/starting-points.ts'
 import { subscriptionTo } from '../group/subscription.ts'
 import { transactionRunner } from '../transactions/lazy-runner.ts'
-import { isTransientFailure, TOPIC_CODES } from '../transactions/transient-errors.ts'
+import { isWorthRestart, TOPIC_CODES } from '../transactions/transient-errors.ts'
 import { Publisher } from './publisher.ts'
 import type { OutboxTable, Row } from './table.ts'
 import type { RelayOptions } from './types.ts'
@@ -41,8 +41,6 @@ const POLL_MAX_MS = 200
 
 /** How long failures last before they are reported. The application's own transactions cause short ones in SQLite. */
 const QUIET_MS = 2000
-
-const PASSING_CODES: readonly ErrorCode[] = ['CANCELLED', 'STALLED', 'BACKLOG_FULL', 'DISK_FULL']
 
 export async function relay(tm: Tidemark, table: OutboxTable, wakers: Set<() => void>, options: RelayOptions): Promise<void> {
   const { client, opened } = internalsOf(tm, 'the first argument of relay')
@@ -240,5 +238,5 @@ function checkOwner(isOwner: boolean, { assigned }: Term): void {
 /** Whether the error says nothing about the rows, and may be gone at the next attempt. */
 function isPassing(error: TidemarkError): boolean {
   if (error.code === 'UNKNOWN_TOPIC' && !error.message.includes(OUTBOX_TOPIC)) return false
-  return isTransientFailure(error) || isFencing(error) || error.outcome === 'indeterminate' || PASSING_CODES.includes(error.code)
+  return isWorthRestart(error) || error.code === 'CANCELLED' || error.code === 'STALLED'
 }

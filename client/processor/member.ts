@@ -2,11 +2,10 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { backoffMs, sleep, untilAborted } from '../../protocol/retry.ts'
 import type { PartitionFetch } from '../consumer/partition-fetch.ts'
-import { isFencing } from '../group/commits.ts'
 import { OffsetEnlistment } from '../group/offset-enlistment.ts'
 import type { GroupSession } from '../group/session.ts'
 import { isSchemaMissing } from '../serialization.ts'
-import { isTransientFailure } from '../transactions/transient-errors.ts'
+import { isWorthRestart } from '../transactions/transient-errors.ts'
 import { type Input, PROBE_INTERVAL_MS } from './inputs.ts'
 import { checkPartitionCount } from './plan.ts'
 import { isDamage } from './state-file.ts'
@@ -224,6 +223,5 @@ export class Member {
 }
 
 function isPassing(error: unknown): boolean {
-  if (!TidemarkError.is(error) || error.code === 'UNKNOWN_TOPIC' || error.code === 'UNKNOWN_TOPIC_ID') return false
-  return isTransientFailure(error) || isFencing(error) || error.outcome === 'indeterminate' || error.code === 'BACKLOG_FULL'
+  return TidemarkError.is(error) && error.code !== 'UNKNOWN_TOPIC' && error.code !== 'UNKNOWN_TOPIC_ID' && isWorthRestart(error)
 }

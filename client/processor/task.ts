@@ -19,6 +19,7 @@ import { Context, type ContextHost, TIMER_KIND } from './context.ts'
 import { Entries, KeyEntries, parseId, prefixOf } from './entries.ts'
 import { type Input, Inputs } from './inputs.ts'
 import type { Plan } from './plan.ts'
+import { reportRestore } from './restore-reports.ts'
 import { type Entry, type SqliteFiles, StateFile } from './state-file.ts'
 import type { ProcessorHandlers, ProcessorPartition } from './types.ts'
 
@@ -47,8 +48,8 @@ export class Task implements ContextHost {
   /** Names the record or timer whose handler has failed in the previous task. The work before it is committed, and it is tried once more. */
   readonly barrier: string | undefined
   isAtBarrier = false
-  /** Whether a handler was called since the last commit. */
-  #hasCalled = false
+  /** Whether a handler was called since the last commit, or the nodes still show a restore. */
+  #needsCommit = false
   /** The record or the id of the entry whose handler this step has called. */
   #current: Message<unknown, unknown> | string | undefined
   readonly #parts: TaskParts
@@ -95,7 +96,7 @@ export class Task implements ContextHost {
   }
 
   get hasChanges(): boolean {
-    if (!this.isReady || this.#hasCalled) return this.isReady
+    if (!this.isReady || this.#needsCommit) return this.isReady
     const { offsets, timeMs } = this.#committed
     return this.#timeMs - timeMs >= IDLE_COMMIT_MS || this.inputs.all.some(({ assigned, offset }) => offset !== offsets[assigned.topic])
   }
@@ -120,17 +121,24 @@ export class Task implements ContextHost {
 
   /** Restores the state, and moves the inputs to the offsets that belong to it. */
   async load(): Promise<void> {
-    const { plan, session } = this.#parts
+    const { plan, session, runner } = this.#parts
     const { client, changelog, directory } = plan
     const { signal } = this.#closing
     const { calls, memberId } = session
     const partitions = this.inputs.all.map(({ assigned }) => assigned)
-    const committed = await fetchCommitted(partitions, { calls, memberId, signal })
+    let committed = await fetchCommitted(partitions, { calls, memberId, signal })
     signal.throwIfAborted()
     const file = (this.#file = StateFile.open(this.#parts.files, join(directory, changelog.name, `${this.partition}.sqlite`)))
     const log = { client, topic: changelog.name, topicId: changelog.topicId, partition: this.partition, signal }
-    const { checkpoint = NEW, offset } = await restore({ ...log, progress: (left) => (this.#restoring = left) }, file)
+    const done = new AbortController()
+    const { timers } = client.runtime
+    const reporting = reportRestore({ session, runner, timers, partitions, committed, left: () => this.#restoring, signal }, done.signal)
+    const restoring = restore({ ...log, progress: (left) => (this.#restoring = left) }, file)
+    const { checkpoint = NEW, offset } = await restoring.finally(() => done.abort())
+    // This waits for the last report to end.
+    if (await reporting) committed = await fetchCommitted(partitions, { calls, memberId, signal })
     signal.throwIfAborted()
+    this.#needsCommit = committed.some((one) => Number(parseProcessorReport(one?.metadata ?? '')?.restoring) > 0)
     for (const [at, input] of this.inputs.all.entries()) {
       const { topic, partition } = input.assigned
       input.offset = committed[at]?.offset ?? input.assigned.watermark.low
@@ -220,7 +228,8 @@ export class Task implements ContextHost {
 
   enlist(offsets: OffsetEnlistment): void {
     const commit = commitIdOf(this.#committing.checkpoint)
-    const metadata = formatProcessorReport({ commit, watermarkMs: this.watermarkMs, stateBytes: this.#stateBytes, late: this.#late })
+    const report = { commit, watermarkMs: this.watermarkMs, stateBytes: this.#stateBytes, late: this.#late, restoring: 0 }
+    const metadata = formatProcessorReport(report)
     for (const { assigned, offset, leaderEpoch } of this.inputs.all) offsets.add(assigned, offset, leaderEpoch, metadata)
   }
 
@@ -232,7 +241,7 @@ export class Task implements ContextHost {
     file.commit()
     this.#committed = this.#committing.checkpoint
     this.tx = runner.createBuffer(Number.POSITIVE_INFINITY)
-    this.#hasCalled = this.isAtBarrier = false
+    this.#needsCommit = this.isAtBarrier = false
     this.hold(false)
     const nowMs = client.runtime.clock.monotonic()
     if (nowMs - this.#resume.askedMs < RESUME_INTERVAL_MS) return
@@ -257,7 +266,7 @@ export class Task implements ContextHost {
   #begin(current: Message<unknown, unknown> | string): boolean {
     this.#current = current
     this.isAtBarrier = this.barrier !== undefined && this.current === this.barrier && this.hasChanges
-    this.#hasCalled ||= !this.isAtBarrier
+    this.#needsCommit ||= !this.isAtBarrier
     return !this.isAtBarrier
   }
 

@@ -1,5 +1,6 @@
 /** Decides whether the output of a failed transaction can be committed by sending it again. */
 import type { ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+import { isFencing } from '../group/commits.ts'
 
 /**
  * Errors that end one transaction but not the next, although the failed request must not be retried. They concern the transaction or its
@@ -26,4 +27,9 @@ export const TOPIC_CODES: ReadonlySet<ErrorCode> = new Set(['TOPIC_AUTHORIZATION
 
 export function isTransientFailure(error: TidemarkError): boolean {
   return error.retriable || TRANSIENT_CODES.has(error.code)
+}
+
+/** Whether a group member that starts again from its committed offsets may succeed. Unlike a resend, that is safe after any outcome. */
+export function isWorthRestart(error: TidemarkError): boolean {
+  return isTransientFailure(error) || isFencing(error) || error.outcome === 'indeterminate'
 }

@@ -7,14 +7,20 @@ export interface ProcessorReport {
   readonly stateBytes: number
   /** The number of late records so far. */
   readonly late: number
+  /** The number of changelog offsets that the owner has yet to restore, or 0. */
+  readonly restoring: number
 }
 
-export function formatProcessorReport({ commit, watermarkMs, stateBytes, late }: ProcessorReport): string {
-  return `state=${commit} watermark_ms=${Math.max(0, watermarkMs)} state_bytes=${stateBytes} late=${late}`
+const REPORT = /^state=(\S+) watermark_ms=(\d+) state_bytes=(\d+) late=(\d+)(?: restoring=(\d+))?/
+
+export function formatProcessorReport({ commit, watermarkMs, stateBytes, late, restoring }: ProcessorReport): string {
+  const text = `state=${commit} watermark_ms=${Math.max(0, watermarkMs)} state_bytes=${stateBytes} late=${late}`
+  return restoring === 0 ? text : `${text} restoring=${restoring}`
 }
 
 /** Undefined for the metadata of any other program. */
 export function parseProcessorReport(metadata: string): ProcessorReport | undefined {
-  const [, commit, watermarkMs, stateBytes, late] = /^state=(\S+) watermark_ms=(\d+) state_bytes=(\d+) late=(\d+)/.exec(metadata) ?? []
-  return commit === undefined ? undefined : { commit, watermarkMs: Number(watermarkMs), stateBytes: Number(stateBytes), late: Number(late) }
+  const [, commit, watermarkMs, stateBytes, late, restoring = 0] = REPORT.exec(metadata) ?? []
+  if (commit === undefined) return undefined
+  return { commit, watermarkMs: Number(watermarkMs), stateBytes: Number(stateBytes), late: Number(late), restoring: Number(restoring) }
 }
