@@ -21,6 +21,7 @@ export const SUITES: readonly Suite[] = [
   pipelines('mirror-pipelines', 4, 'mirrors'),
   pipelines('amqp-pipelines', 5, 'amqp'),
   pipelines('mixed-pipelines', 5, 'mixed'),
+  pipelines('workflow-pipelines', 15, 'workflows'),
   {
     name: 'fuzz',
     minSeconds: 45,

@@ -165,7 +165,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       expect(await ended).toMatch(new RegExp(`^USAGE: the outbox table "${name}" failed: .*(does not exist|no such table)`))
     })
 
-    it.runIf(isSecured)('keeps the rows that its user may not write, and publishes them in order after a retry', async () => {
+    it.runIf(isSecured)('keeps the rows that its user may not write, or no longer, and publishes them in order after a retry', async () => {
       const { outbox, relay, name, send, until } = await open(shared(), url)
       const grants = [
         { operation: 'all', topic: 'outbox.relays' },
@@ -180,6 +180,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       await shared().admin.admin.rules.add([{ user: name, operation: 'write', topic: name }])
       await shared().untilInSync()
       expect(await outbox.retry('all')).toBe(3)
+      await until(['k=1', 'k=2', 'k=3'])
+      await shared().admin.admin.rules.remove([{ user: name, resource: { topic: name } }])
+      await shared().untilInSync()
+      await send('k', '4')
+      await expect.poll(() => outbox.refused(), POLL).toMatchObject([{ error: expect.stringMatching(/^TOPIC_AUTHORIZATION_FAILED/) }])
       await until(['k=1', 'k=2', 'k=3'])
     })
   })

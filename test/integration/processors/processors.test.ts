@@ -45,7 +45,7 @@ async function open(tm: Tidemark, partitions = 1) {
 
 const windowOf = (key: string, start: number, end: number, value: number): string => `${key}=${JSON.stringify({ start, end, value })}`
 
-describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   const shared = shareCluster(deploy)
 
   it('counts each record once, across members and a damaged state file', async () => {
@@ -150,6 +150,26 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await send('a')
     await tm.admin.deleteRecords(name, 0, 'all')
     expect(await start(counter).failure).toMatch(/^OFFSET_OUT_OF_RANGE/)
+  })
+
+  it.runIf(isSecured)('needs only the documented permissions, and stops without a trace when one is revoked', async () => {
+    const { name, Out, start, send, counter, until } = await open(shared().tm)
+    const { token } = await shared().createUser(name, [
+      { operation: 'read', topic: name },
+      { operation: 'read', group: name },
+      { operation: 'write', topic: Out.name },
+      ...(['create', 'read', 'write'] as const).map((operation) => ({ operation, topic: `${name}.state` })),
+      ...(['create', 'write'] as const).map((operation) => ({ operation, topic: `${name}.late` })),
+    ])
+    const { failure } = start(counter, {}, await shared().connect({ auth: { token } }))
+    await send('a')
+    await until(['a=1'])
+    await shared().admin.admin.rules.remove([{ user: name, resource: { topic: Out.name } }])
+    await shared().untilInSync()
+    await send('a')
+    expect(await failure).toMatch(/^TOPIC_AUTHORIZATION_FAILED/)
+    start(counter)
+    await until(['a=1', 'a=2'])
   })
 
   it('merges its inputs by time, and reads a table', async () => {

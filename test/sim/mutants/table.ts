@@ -18,6 +18,7 @@ import { MIRROR_MUTANTS } from './mirror-table.ts'
 import { MIXED_MUTANTS } from './mixed-table.ts'
 import { ROUTE_MUTANTS } from './route-table.ts'
 import { SCHEDULE_MUTANTS } from './schedule-table.ts'
+import { STREAM_MUTANTS } from './stream-table.ts'
 import { TRANSACTION_MUTANTS } from './transaction-table.ts'
 import { WEBHOOK_MUTANTS } from './webhook-table.ts'
 import { WORKFLOW_MUTANTS } from './workflow-table.ts'
@@ -369,4 +370,5 @@ export const MUTANTS: readonly Mutant[] = [
   ...JOB_MUTANTS,
   ...ARCHIVE_MUTANTS,
   ...WORKFLOW_MUTANTS,
+  ...STREAM_MUTANTS,
 ]

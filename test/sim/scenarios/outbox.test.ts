@@ -4,9 +4,9 @@ import { expect, it } from 'vitest'
 import { FULL_ACCESS } from '../../../broker/access/access.ts'
 import { healthWarnings } from '../../../broker/outbox/monitoring.ts'
 import { json, sqliteOutbox, workflow } from '../../../client/index.ts'
-import '../../../client/outbox/relay.ts'
 import { chanceOf } from '../../support/random.ts'
 import { openQueue } from '../pipelines/jobs/outcome.ts'
+import '../stream-modules.ts'
 import { PARTS, withJobs } from './job-fixture.ts'
 
 const Tally = workflow('tally', { events: { add: json<number>() } })

@@ -12,6 +12,7 @@ import type { Step } from './plan.ts'
 import { DELAY_PREFIX, Queues } from './queues.ts'
 import { Runs, SHIPPED } from './runs.ts'
 import type { Site, World } from './site.ts'
+import { Totals, TOTALS_TOPICS } from './totals.ts'
 
 const COMPACTION = { 'cleanup.policy': 'compact', 'max.compaction.lag.ms': '1500' }
 
@@ -23,6 +24,7 @@ export class MixedDriver {
   readonly #chance: Chance
   readonly #jobs: Jobs | undefined
   readonly #runs: Runs | undefined
+  readonly #totals: Totals | undefined
   #primary: Site
   #standby: Site | undefined
   #queues: Queues | undefined
@@ -37,11 +39,13 @@ export class MixedDriver {
     this.#chance = streamOf(world.clock.seed, 'steps')
     this.#jobs = world.plan.hasJobs ? new Jobs(world, verdict) : undefined
     this.#runs = world.plan.hasRuns ? new Runs(world, verdict) : undefined
+    this.#totals = world.plan.hasTotals ? new Totals(world, verdict) : undefined
   }
 
   async run(): Promise<void> {
     const { clock, plan } = this.#world
     const { admin } = this.#primary
+    using totals = this.#totals
     await clock.run(admin.createTopic(LEDGER, { partitions: plan.partitions }))
     this.#auditor.topics.push(LEDGER)
     if (this.#world.has('compaction')) {
@@ -50,11 +54,13 @@ export class MixedDriver {
     }
     if (plan.hasJobs) await clock.run(admin.createTopic(JOBS, { partitions: 2 }))
     if (plan.hasRuns) await clock.run(admin.createTopic(SHIPPED, { partitions: 1 }))
+    if (plan.hasTotals) for (const name of TOTALS_TOPICS) await clock.run(admin.createTopic(name, { partitions: 2 }))
     await this.#startApplication()
     for (const step of plan.steps) {
       clock.trace.say('step', step)
       if (this.#jobs) for (let count = 0; count < 3; count++) this.#application.inBackground(this.#jobs.add())
       if (this.#runs) this.#application.inBackground(this.#runs.add())
+      totals?.add()
       await this.#steps[step]()
       await clock.advance(between(this.#chance, 0, pick(this.#chance, [20, 200, 1000])))
     }
@@ -96,6 +102,7 @@ export class MixedDriver {
     const [world, site] = [this.#world, this.#primary]
     this.#jobs?.start(site, keptMs)
     this.#runs?.start(site, keptMs)
+    this.#totals?.start(site)
     if (this.#queues !== undefined) this.#queues.site = site
     else if (world.has('length limits') || world.has('expiry')) {
       const queues = (this.#queues = new Queues(world, site, this.#model, this.#verdict))
@@ -137,6 +144,7 @@ export class MixedDriver {
     if (lost.pointRequestedMs === undefined || this.#chance() < 0.5) await this.#takePoint(lost)
     world.destroy(lost)
     if (role === 'primary') this.#model.restored(lost.pointTimes, latest)
+    if (role === 'primary') this.#totals?.lose(lost.pointTimes.requestedMs, !latest)
     const site = await world.openSite()
     for (const [key, object] of lost.cluster.bucket.objects) site.cluster.bucket.objects.set(key, object)
     world.clock.trace.say('step', `restores ${lost.name} into ${site.name}${latest ? ' without a point' : ''}`)
@@ -176,6 +184,7 @@ export class MixedDriver {
 
   async #promoteByForce(standby: Site): Promise<void> {
     this.#world.destroy(this.#primary)
+    this.#totals?.lose(0, false)
     standby.repair()
     const ends = await this.#world.eventually('the forced promotion succeeds', () => standby.admin.mirrors.promote(MIRROR, { force: true }))
     this.#model.promotedByForce(ends, this.#auditor.seenIn(standby))
@@ -208,6 +217,7 @@ export class MixedDriver {
     await this.#auditor.checkPrimary(primary)
     await this.#jobs?.audit()
     await this.#runs?.audit()
+    await this.#totals?.audit()
     await this.#queues?.audit(world.has('full disks') && this.#chance() < 0.6)
     primary.repair()
     if (this.#standby !== undefined) await this.#auditor.checkStandby(this.#standby, primary)

@@ -6,7 +6,7 @@ import { addCounts, type Counts } from '../verdict.ts'
 import { runMixed } from './run.ts'
 
 /** The first nine detect the mutants of `mutants/mixed-table.ts`. */
-const SEEDS = [83, 198, 264, 278, 395, 400, 241, 293, 281, 5, 7, 10, 11, 15, 21, 27, 45, 59, 35, 37, 44, 49, 56, 58, 2, 66]
+const SEEDS = [83, 198, 264, 278, 395, 400, 241, 293, 281, 5, 7, 10, 11, 15, 21, 27, 45, 59, 35, 37, 44, 49, 56, 58, 2, 66, 19]
 
 const COUNTS_MIN: Counts = {
   'records compared': 5000,
@@ -15,6 +15,8 @@ const COUNTS_MIN: Counts = {
   'ids kept by a restore': 10,
   'runs compared': 20,
   'runs kept by a restore': 10,
+  'sales compared': 300,
+  'sales kept by a restore': 20,
   'library transactions': 80,
   'AMQP transactions': 250,
   'messages dropped at the limit': 150,

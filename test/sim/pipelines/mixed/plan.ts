@@ -65,6 +65,8 @@ export interface MixedPlan {
   readonly hasJobs?: boolean
   /** Whether workflow runs are started between the steps. */
   readonly hasRuns?: boolean
+  /** Whether an outbox and a processor get rows between the steps. */
+  readonly hasTotals?: boolean
 }
 
 const STEP_COUNT = 30
@@ -81,6 +83,7 @@ export function mixedPlanOf(seed: number): MixedPlan {
     steps: stepsOf(chance, features),
     ...(seed % 10 === 2 && { hasJobs: true }),
     ...(seed % 10 === 6 && { hasRuns: true }),
+    ...(seed % 10 === 9 && { hasJobs: true, hasRuns: true, hasTotals: true }),
   }
 }
 

@@ -3,11 +3,9 @@ import { cpSync, existsSync, mkdtempDisposableSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import '../../../../client/processor/member.ts'
-import '../../../../client/processor/plan.ts'
-import '../../../../runtime/node-sqlite.ts'
 import { between, chanceOf, pick } from '../../../support/random.ts'
 import { withJobs } from '../../scenarios/job-fixture.ts'
+import '../../stream-modules.ts'
 import { eventsOf, GRACE_MS, KINDS, Left, Out, Right } from './model.ts'
 
 const SEEDS = Array.from(
