@@ -109,7 +109,8 @@ export class Entries {
   }
 
   #write(): void {
-    for (const cell of this.#unwritten.splice(0)) {
+    // In the order of the file, each of its pages is loaded and written once.
+    for (const cell of this.#unwritten.splice(0).sort((a, b) => (a.id < b.id ? -1 : 1))) {
       const { id, dueMs, value, codec } = cell
       const bytes = value === undefined ? null : this.#checked(id, (codec as EntryCodec<unknown>).encode(value))
       cell.codec = undefined
