@@ -49,7 +49,9 @@ export class OutputJournal extends Journal {
     if (position === 0) this.startedMs = timeMs
     if (position === 0 || lease !== this.lease) this.bytes = 0
     for (const { entry } of entries) if (entry?.$case === 'chunk') this.bytes += Buffer.byteLength(entry.value.json)
-    Object.assign(this, { lease, sequence, writtenMs: timeMs })
+    this.lease = lease
+    this.sequence = sequence
+    this.writtenMs = timeMs
   }
 }
 

@@ -110,7 +110,9 @@ export async function readJournals<J extends Journal>(
     if (broker.view.image.topics.get(owner.name)?.topicId !== owner.topicId)
       throw invalidRequest(`topic ${owner.name} was deleted`, 'UNKNOWN_TOPIC')
     const keys: string[] = []
-    const plans: Promise<Plan<J> | JournalPage>[] = []
+    const plans: (Plan<J> | JournalPage | Promise<Plan<J> | JournalPage>)[] = []
+    /** By shard: of the journals that are planned at once, the one that was written last. */
+    const newest = new Map<JournalShard<J>, J>()
     const recordsMax = Math.ceil(RESPONSE_RECORDS / cursors.length)
     for (const [index, cursor] of cursors.entries()) {
       const failed = (error: unknown): JournalPage => ({ ...emptyPage(index), error: toErrorDetail(TidemarkError.from(error)) })
@@ -119,13 +121,21 @@ export async function readJournals<J extends Journal>(
         const journal = shard.entities.get(key)
         const plan = (): Promise<Plan<J>> => store.change(shard, key, (current) => () => planOf(shard, current, cursor, index, recordsMax))
         if (journal?.exists !== true && onMissing !== undefined) plans.push(onMissing(shard, key, cursor.id).then(plan).catch(failed))
-        else if (maxWaitMs === 0 || hasNews(journal, cursor)) plans.push(plan().catch(failed))
-        else keys.push(cursor.selection === JournalSelection.OUTCOME ? outcomeKey(key) : key)
+        else if (maxWaitMs > 0 && !hasNews(journal, cursor))
+          keys.push(cursor.selection === JournalSelection.OUTCOME ? outcomeKey(key) : key)
+        else if (journal === undefined) plans.push(plan().catch(failed))
+        else {
+          plans.push(planOf(shard, journal, cursor, index, recordsMax))
+          if (journal.writtenOffset >= (newest.get(shard)?.writtenOffset ?? 0)) newest.set(shard, journal)
+        }
       } catch (error) {
-        plans.push(Promise.resolve(failed(error)))
+        plans.push(failed(error))
       }
     }
-    if (plans.length > 0) return { pages: await fillPages(call, await Promise.all(plans)), leaders: store.leaders }
+    if (plans.length > 0) {
+      await Promise.all(newest.entries().map(([shard, { key }]) => shard.committed(key)))
+      return { pages: await fillPages(call, await Promise.all(plans)), leaders: store.leaders }
+    }
     if (context.signal.aborted || clock.monotonic() >= untilMs) return { pages: [], leaders: store.leaders }
     await store.waiters.wait(keys, untilMs, context.signal)
   }
@@ -149,8 +159,10 @@ function planOf<J extends Journal>(shard: JournalShard<J>, journal: J, cursor: J
     throw new TidemarkError('RESULT_EXPIRED', `the journal of ${cursor.id} has the positions ${base} to ${length}, and no longer ${from}`)
   const hasOutcome = selection !== JournalSelection.UNSPECIFIED && outcomePosition !== undefined && from + max >= length
   return {
-    page: { ...emptyPage(index), next: from, length, startedMs },
-    ...{ shard, selection, offsets: offsets.slice(from - base, from - base + max) },
+    page: { index, error: undefined, records: [], next: from, length, outcome: undefined, startedMs },
+    shard,
+    selection,
+    offsets: offsets.slice(from - base, from - base + max),
     outcomeOffset: hasOutcome ? offsets[outcomePosition - base] : undefined,
   }
 }

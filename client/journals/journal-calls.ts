@@ -19,6 +19,9 @@ import type { CallControl, ClusterClient } from '../cluster-client.ts'
 const REQUEST_BYTES_MAX = 2 * 1024 * 1024
 const LONG_WAIT_MS = 20_000
 
+/** Unlike a job's result, a journal is waited for again and again. */
+const POLL_SPREAD = 10
+
 /** The extra time allowed for a response. It covers a failover, for which the node waits. */
 export const RESPONSE_GRACE_MS = 15_000
 
@@ -164,6 +167,7 @@ export class JournalReads {
           timers,
           (waits, aborted) => this.#poll(nodeId, waits, aborted),
           () => {},
+          POLL_SPREAD,
         ),
     )
     return new Promise((resolve, reject) => {

@@ -4,7 +4,7 @@ import type { OutputEvent } from '../../protocol/journals/output.ts'
 import { thrownMessage } from '../../runtime/identity.ts'
 import { describeType } from '../arguments.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
-import { withJson } from '../json-form.ts'
+import { emptyWithJson } from '../json-form.ts'
 import { parseJson, stringifyJson } from '../plain-json.ts'
 
 /** The options of `output`. */
@@ -32,8 +32,12 @@ export function checkOutputOptions(options: OutputOptions): void {
 }
 
 export function itemOf(event: OutputEvent<unknown> & { readonly type: 'chunk' | 'retry' }): OutputItem<never> {
-  const place = { id: event.id, ...(event.step !== '' && { step: event.step }) }
-  return event.type === 'chunk' ? withJson({ ...place, type: 'chunk', value: parseJson(event.json) }) : { ...place, type: 'retry' }
+  const item = emptyWithJson<{ id: string; step?: string; type: 'chunk' | 'retry'; value?: unknown }>()
+  item.id = event.id
+  if (event.step !== '') item.step = event.step
+  item.type = event.type
+  if (event.type === 'chunk') item.value = parseJson(event.json)
+  return item as OutputItem<never>
 }
 
 /** Throws `SERIALIZATION_FAILED`. `owner` names the job or run. */

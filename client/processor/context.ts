@@ -11,6 +11,9 @@ import type { KeyState, KeyTimers, ProcessorContext } from './types.ts'
 const STATE_SLOT = 'v'
 export const TIMER_KIND = 't'
 
+/** About three years. Ten times as much is the year 2001. */
+const DURATION_MAX_MS = 1e11
+
 const NO_BYTES = Buffer.alloc(0)
 
 export interface ContextHost {
@@ -57,6 +60,8 @@ export class Context implements ProcessorContext<unknown> {
   get timers(): KeyTimers {
     const change = (at: number | Date, bytes: Buffer | undefined): void => {
       const atMs = timeOf(at, 'the time of a timer')
+      if (bytes && atMs < DURATION_MAX_MS && this.time >= 10 * DURATION_MAX_MS)
+        throw new TidemarkError('INVALID_TIMESTAMP', `the time of a timer is ${atMs}, which looks like a duration; add it to \`time\``)
       if (bytes && !this.#host.hasTimerHandler)
         throw new TidemarkError('USAGE', 'a timer was set, but the handlers have no function `timer`')
       this.#open().entries.setBytes(TIMER_KIND + atMs, bytes, bytes ? atMs : null)

@@ -139,7 +139,7 @@ export class Inputs {
       const { topic, partition, offset } = message
       const problem = `the record ${topic}-${partition} at offset ${offset} has no valid time: ${(cause as Error)?.message}`
       const record = { topic, partition, offset, nextOffset: offset + 1n }
-      throw new TidemarkError('INVALID_TIMESTAMP', `${problem}; let the option \`time\` handle it`, { cause, record })
+      throw new TidemarkError('INVALID_TIMESTAMP', `${problem}; make the option \`time\` return one for it`, { cause, record })
     }
   }
 

@@ -168,6 +168,9 @@ export class Member {
     if (current === undefined && code === 'INVALID_TIMESTAMP') throw error
     this.#close(task, error)
     if (isDamage(error) || isSchemaMissing(error)) return this.#warn(`restarts partition ${partition}`, error)
+    // The error is the application's own, so it cannot name the record.
+    if (task.isAtRecord && current === barrier)
+      this.#parts.plan.client.warnings.warn('TIDEMARK_HANDLER_FAILED', `processor ${this.#session.calls.group}`, `it stops at ${current}`)
     if (current === undefined || current === barrier || code === 'STALLED' || this.#stopping.aborted) throw error
     this.#barriers.set(partition, current)
     this.#isWoken = true

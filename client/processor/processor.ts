@@ -57,6 +57,8 @@ export class GroupProcessor implements Processor<unknown, unknown, unknown> {
   async run(handlers: AnyHandlers, options: { readonly signal?: AbortSignal } = {}): Promise<void> {
     checkKnown(options, { signal: true }, 'run')
     checkFunction(handlers?.record, 'the handler `record`')
+    const missing = handlers.inputs?.find((name) => !this.#refs.has(name))
+    if (missing !== undefined) throw new TidemarkError('USAGE', `the join needs topic ${missing}; pass both of its topics to tm.processor`)
     if (this.#ended !== undefined) throw new TidemarkError('USAGE', '`run` was already called on this processor')
     const { signal, release } = linkAbort(this.#closing.signal, this.#client.closed, options.signal)
     const running = this.#client.tracing.detached(() => this.#run(handlers, signal)).finally(release)

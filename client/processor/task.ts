@@ -110,6 +110,10 @@ export class Task implements ContextHost {
       : `the record ${current.topic}-${this.partition} at offset ${current.offset}`
   }
 
+  get isAtRecord(): boolean {
+    return typeof this.#current === 'object'
+  }
+
   get memoryBytes(): number {
     return this.#entries.memoryBytes + this.tx.sizeBytes
   }

@@ -42,7 +42,7 @@ export interface KeyState<State> {
 
 /** The timers of one key. A key has at most one timer for each time. */
 export interface KeyTimers {
-  /** Calls the `timer` handler once the watermark has reached this time. */
+  /** Calls the `timer` handler once the watermark has reached this time, which is a `Date` or milliseconds since 1970. */
   set(at: number | Date): void
   /** Removes the timer for this time, if there is one. */
   delete(at: number | Date): void
@@ -77,6 +77,8 @@ export interface ProcessorHandlers<K, V, State> {
   timer?(timer: FiredTimer<K>, context: ProcessorContext<State>): unknown
   /** Handles a record without a value, whose time is its timestamp. By default such records are skipped. */
   tombstone?(message: Message<K, never>, context: ProcessorContext<State>): unknown
+  /** @internal The topics that the processor must read. */
+  readonly inputs?: readonly string[]
   /** @internal Handles an entry of `tidemark/streams` that is due, and has been removed. */
   expired?(entry: { readonly key: K | null; readonly slot: string; readonly bytes: Buffer }, context: ProcessorContext<State>): unknown
 }

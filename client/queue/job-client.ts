@@ -184,7 +184,7 @@ export class JobClient<Result> {
     const request = { ...queue, ...selectJobs([key]), maxWaitMs: 0, finishedOnly: false }
     const onWarning = (message: string): void => this.#warn(message, {})
     const waiting = { timeoutMs: undefined, onProgress: undefined, onWarning }
-    const events = followJob(
+    const pages = followJob(
       {
         ...{ name: checked.id ?? { ...queue, offset: checked.offset }, timers: this.#client.runtime.timers, signal },
         status: async () => followed((await this.#client.call('describeJobs', request, { signal })).jobs[0] as JobStatusMessage),
@@ -196,13 +196,14 @@ export class JobClient<Result> {
       },
       options.from,
     )
-    for await (const event of events) {
-      if (event.type !== 'end') yield itemOf(event)
-      else {
-        const { state, reason, result } = await this.#decode(queue.partition, event.outcome.message, checked.id)
-        yield withJson({ id: event.id, type: 'end', state, reason, result })
+    for await (const events of pages)
+      for (const event of events) {
+        if (event.type !== 'end') yield itemOf(event)
+        else {
+          const { state, reason, result } = await this.#decode(queue.partition, event.outcome.message, checked.id)
+          yield withJson({ id: event.id, type: 'end', state, reason, result })
+        }
       }
-    }
   }
 
   /** Decodes the result of a job, which was read in another way. */

@@ -264,8 +264,12 @@ export class Worker {
   write(lease: Lease, chunk: unknown): void {
     const { partition, record, attempt, signal } = lease
     if (lease.state === 'ended' || lease.isAborted) return
-    const job = { id: `${partition}-${record.offset}`, name: jobName(this.#settings, lease), attempt, signal }
-    lease.output ??= new OutputWriter(this.#client, this.#settings, job)
+    lease.output ??= new OutputWriter(this.#client, this.#settings, {
+      id: `${partition}-${record.offset}`,
+      name: jobName(this.#settings, lease),
+      attempt,
+      signal,
+    })
     lease.output.write(chunk)
   }
 

@@ -56,6 +56,7 @@ export function join(
   checkFunction(combine, 'value')
   if (leftName === rightName) throw new TidemarkError('USAGE', 'join requires two different topics')
   return {
+    inputs: [leftName, rightName],
     async record({ topic, key, value, raw, offset }, context) {
       const { time, entries, tx } = context
       const isLeft = topic === leftName

@@ -118,13 +118,20 @@ export class WorkflowClient<Input extends CodecOption, Result extends CodecOptio
   async *output(id: string, options: OutputOptions = {}): AsyncGenerator<OutputItem<ReadBy<Result>>, void, undefined> {
     checkOutputOptions(options)
     this.#nameOf(id)
-    for await (const event of followRun((from) => this.#calls.watch(id, from, JournalSelection.OUTPUT, options.signal), options.from)) {
-      if (event.type !== 'end') yield itemOf(event)
-      else {
-        const { state, error } = event.outcome
-        yield withJson({ id: event.id, type: 'end', state, reason: error?.message ?? '', result: await this.#resultOf(id, event.outcome) })
+    for await (const events of followRun((from) => this.#calls.watch(id, from, JournalSelection.OUTPUT, options.signal), options.from))
+      for (const event of events) {
+        if (event.type !== 'end') yield itemOf(event)
+        else {
+          const { state, error } = event.outcome
+          yield withJson({
+            id: event.id,
+            type: 'end',
+            state,
+            reason: error?.message ?? '',
+            result: await this.#resultOf(id, event.outcome),
+          })
+        }
       }
-    }
   }
 
   /**

@@ -10,6 +10,9 @@ import { DESCRIBED_JOBS_MAX } from './job-results.ts'
 /** If this many polls have room for more jobs, they are replaced by fuller ones. */
 const PARTIAL_POLLS_MAX = 8
 
+/** A request costs about as much as this many waits. */
+const SPREAD_WAITS_MIN = 100
+
 interface Poll<Wait> {
   readonly waits: Set<Wait>
   readonly abort: AbortController
@@ -26,9 +29,12 @@ export class SharedPolls<Wait extends { readonly order: number }> {
   /** The latest poll of each wait, which may have ended. */
   readonly #polled = new Map<Wait, Poll<Wait>>()
   readonly #polls = new Set<Poll<Wait>>()
+  readonly #spread: number
   #isScheduled = false
 
-  constructor(timers: Timers, send: SendPoll<Wait>, onIdle: () => void) {
+  /** With a `spread` above 1, many waits are divided among about that many polls, so that each result repeats fewer of the others. */
+  constructor(timers: Timers, send: SendPoll<Wait>, onIdle: () => void, spread = 1) {
+    this.#spread = spread
     this.#timers = timers
     this.#send = send
     this.#onIdle = onIdle
@@ -58,12 +64,14 @@ export class SharedPolls<Wait extends { readonly order: number }> {
     if (this.#isScheduled) return
     this.#isScheduled = true
     this.#timers.nextTurn(() => {
-      const partial = [...this.#polls].filter(({ waits }) => waits.size < DESCRIBED_JOBS_MAX / 2)
+      const share = Math.max(SPREAD_WAITS_MIN, Math.ceil((this.#polled.size + this.#unpolled.size) / this.#spread))
+      const size = this.#spread === 1 ? DESCRIBED_JOBS_MAX : Math.min(share, DESCRIBED_JOBS_MAX)
+      const partial = [...this.#polls].filter(({ waits }) => waits.size < size / 2)
       if (this.#unpolled.size > 0 && partial.length >= PARTIAL_POLLS_MAX) for (const poll of partial) this.#retire(poll)
       const waits = [...this.#unpolled].sort((a, b) => a.order - b.order)
       this.#unpolled.clear()
       this.#isScheduled = false
-      for (let at = 0; at < waits.length; at += DESCRIBED_JOBS_MAX) void this.#poll(waits.slice(at, at + DESCRIBED_JOBS_MAX))
+      for (let at = 0; at < waits.length; at += size) void this.#poll(waits.slice(at, at + size))
       if (this.#polls.size === 0) this.#onIdle()
     })
   }

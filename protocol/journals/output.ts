@@ -13,6 +13,9 @@ export type OutputEvent<Outcome> = { readonly id: string } & (
   | { readonly type: 'end'; readonly outcome: Outcome }
 )
 
+/** Yields the events of a page together, because each step of an asynchronous generator costs more than a chunk. */
+export type OutputEvents<Outcome> = AsyncGenerator<OutputEvent<Outcome>[], void, undefined>
+
 /** A place in a journal. `source` identifies the journal, and `index` counts the chunks of the record at `position` that were read. */
 interface Place {
   readonly source: string
@@ -36,34 +39,39 @@ function formatPlace({ source, position, index, attempt }: Place): string {
   return `${source}.${position}.${index}.${attempt}`
 }
 
-/** Yields the chunks of a page that follow `place`, and returns the place after the page. */
-function* chunksOf({ records, next }: JournalPage, place: Place): Generator<OutputEvent<never>, Place> {
-  let { attempt } = place
-  for (const record of records) {
-    const { position, entries } = record
-    attempt = record.attempt
+/** The chunks of a page that follow `place`. */
+function chunksOf({ records }: JournalPage, place: Place): OutputEvent<never>[] {
+  const events: OutputEvent<never>[] = []
+  for (const { position, entries, attempt } of records) {
     for (const [at, { entry }] of entries.entries()) {
       if (entry?.$case !== 'chunk' || (position === place.position && at < place.index)) continue
       const { json, step, isRetry } = entry.value
       const id = formatPlace({ source: place.source, position, index: at + 1, attempt })
-      yield isRetry ? { id, type: 'retry', step } : { id, type: 'chunk', json, step }
+      events.push(isRetry ? { id, type: 'retry', step } : { id, type: 'chunk', json, step })
     }
   }
-  return next === place.position ? place : { source: place.source, position: next, index: 0, attempt }
+  return events
+}
+
+function placeAfter({ records, next }: JournalPage, place: Place): Place {
+  if (next === place.position) return place
+  return { source: place.source, position: next, index: 0, attempt: records.at(-1)?.attempt ?? place.attempt }
 }
 
 /** `watch` waits until the run has finished, or its journal has records from this position on. */
 export async function* followRun(
   watch: (from: number | undefined) => Promise<JournalPage>,
   from: string | undefined,
-): AsyncGenerator<OutputEvent<RunEnded>, void, undefined> {
+): OutputEvents<RunEnded> {
   for (let place = parsePlace(from); ;) {
     const page = await watch(place?.position)
     const source = String(page.startedMs)
     if (place !== undefined && place.source !== source)
       throw new TidemarkError('RESULT_EXPIRED', 'the output is that of an earlier run with the same id, which has expired')
-    place = yield* chunksOf(page, place ?? { source, position: -1, index: 0, attempt: 0 })
-    if (page.outcome !== undefined) return yield { id: formatPlace(place), type: 'end', outcome: page.outcome }
+    place ??= { source, position: -1, index: 0, attempt: 0 }
+    yield chunksOf(page, place)
+    place = placeAfter(page, place)
+    if (page.outcome !== undefined) return yield [{ id: formatPlace(place), type: 'end', outcome: page.outcome }]
   }
 }
 
@@ -86,10 +94,7 @@ export interface FollowedJob<Status extends FollowedStatus> {
   read(job: string, from: number, signal?: AbortSignal): Promise<JournalPage>
 }
 
-export async function* followJob<Status extends FollowedStatus>(
-  job: FollowedJob<Status>,
-  from: string | undefined,
-): AsyncGenerator<OutputEvent<Status>, void, undefined> {
+export async function* followJob<Status extends FollowedStatus>(job: FollowedJob<Status>, from: string | undefined): OutputEvents<Status> {
   const given = parsePlace(from)
   let status = await job.status()
   // A delayed job has no offset yet.
@@ -105,36 +110,38 @@ export async function* followJob<Status extends FollowedStatus>(
     finished.catch(() => {})
     try {
       while (!signal.aborted) {
-        const page = await job.read(place.source, place.position, signal).catch((error: unknown) => {
-          if (!signal.aborted) throw error
-        })
-        if (page !== undefined) place = yield* chunksOf(page, place)
+        const page = await job.read(place.source, place.position, signal)
+        yield chunksOf(page, place)
+        place = placeAfter(page, place)
       }
-      status = await finished
+    } catch (error) {
+      if (!signal.aborted) throw error
     } finally {
       abort()
       release()
     }
+    status = await finished
     place = yield* moveTo(status, job.name, place)
   }
   for (let page: JournalPage | undefined; page === undefined || page.next < page.length;) {
     page = await job.read(place.source, place.position)
     if (wasUnrecorded && page.length === 0)
       throw new TidemarkError('RESULT_EXPIRED', `the job ${nameOfJob(job.name)} has no outcome, and its output has expired if it had any`)
-    place = yield* chunksOf(page, place)
+    yield chunksOf(page, place)
+    place = placeAfter(page, place)
   }
   if (status.state === 'completed' && place.attempt > 0 && place.attempt < status.attempts) {
     place = { ...place, attempt: 0 }
-    yield { id: formatPlace(place), type: 'retry', step: '' }
+    yield [{ id: formatPlace(place), type: 'retry', step: '' }]
   }
-  yield { id: formatPlace(place), type: 'end', outcome: status }
+  yield [{ id: formatPlace(place), type: 'end', outcome: status }]
 }
 
 /** Starts over if another record now stands for the job, as after a redrive. */
-function* moveTo(status: FollowedStatus, name: NamedJob, place: Place | undefined): Generator<OutputEvent<never>, Place> {
+function* moveTo(status: FollowedStatus, name: NamedJob, place: Place | undefined): Generator<OutputEvent<never>[], Place> {
   if (status.state === 'unknown' || status.state === 'expired') throw missingResultError(name, status) as TidemarkError
   const start = { source: `${status.partition}-${status.offset}`, position: 0, index: 0, attempt: 0 }
   if (place?.source === start.source) return place
-  if (place !== undefined && place.position + place.index > 0) yield { id: formatPlace(start), type: 'retry', step: '' }
+  if (place !== undefined && place.position + place.index > 0) yield [{ id: formatPlace(start), type: 'retry', step: '' }]
   return start
 }

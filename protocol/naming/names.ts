@@ -30,6 +30,7 @@ export const GROUP_ID_MAX_LENGTH = 249
 
 /** Throws `INVALID_GROUP_ID`, stating the violated rule, if `id` is not a valid group id. */
 export function validateGroupId(id: string): void {
+  if (typeof id !== 'string') throw new TidemarkError('INVALID_GROUP_ID', 'the option `group` is required, and must be a string')
   const problem = groupIdProblem(id)
   if (problem !== undefined) throw new TidemarkError('INVALID_GROUP_ID', `group id ${quote(id)} ${problem}`)
 }

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { JournalPage, ReadJournalsResponse } from '../../../protocol/gen/tidemark/v1/journals.ts'
 import { fromErrorDetail } from '../../../protocol/grpc/error-wire.ts'
-import type { OutputEvent } from '../../../protocol/journals/output.ts'
+import type { OutputEvent, OutputEvents } from '../../../protocol/journals/output.ts'
 import { cancelled } from '../../../protocol/retry.ts'
 import type { Sent } from '../../records/method.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -30,7 +30,7 @@ type Poll = () => Promise<Sent<ReadJournalsResponse>>
 export interface Output<Outcome> {
   /** Rejects if the job or run is unknown. */
   readonly check: () => Promise<unknown>
-  readonly follow: (from: string | undefined) => AsyncIterable<OutputEvent<Outcome>>
+  readonly follow: (from: string | undefined) => OutputEvents<Outcome>
   /** The JSON of the last event. */
   readonly endOf: (outcome: Outcome) => string
 }
@@ -48,11 +48,12 @@ export async function streamOutput<Outcome>(
   response.flushHeaders()
   const keepAlive = timers.every(KEEP_ALIVE_MS, () => response.write(': alive\n\n'))
   try {
-    for await (const event of follow(last)) {
-      signal.throwIfAborted()
-      const [id, data] = event.type === 'end' ? [END, endOf(event.outcome)] : [event.id, dataOf(event)]
-      if (!response.write(`id: ${id}\ndata: ${data}\n\n`)) await once(response, 'drain', { signal })
-    }
+    for await (const events of follow(last))
+      for (const event of events) {
+        signal.throwIfAborted()
+        const [id, data] = event.type === 'end' ? [END, endOf(event.outcome)] : [event.id, dataOf(event)]
+        if (!response.write(`id: ${id}\ndata: ${data}\n\n`)) await once(response, 'drain', { signal })
+      }
   } catch (caught) {
     const error = signal.aborted ? interruptionOf(signal) : TidemarkError.from(caught)
     if (error !== undefined && error.code !== 'SHUTTING_DOWN') response.write(errorEvent(error))

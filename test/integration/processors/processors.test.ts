@@ -2,7 +2,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { describe, expect, it, onTestFinished } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { json, type ProcessorHandlers, type Tidemark, topic } from '../../../client/index.ts'
 import { isFrom, join as joinTopics, lookup, sessions, tumbling } from '../../../client/streams/index.ts'
 import { startTidemark } from '../../../testing/index.ts'
@@ -107,7 +107,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
         if (message.value === 3) throw Object.assign(new Error('three'), { code: 'OWN' })
       },
     }
+    using emitted = vi.spyOn(process, 'emitWarning')
     expect(await start(failing).failure).toBe('OWN: three')
+    expect(emitted.mock.calls.join()).toContain(`processor ${name}: it stops at the record ${name}-0 at offset 2`)
     await until(['a=1', 'a=2'])
     expect(await start(counter).failure).toContain(`INVALID_TIMESTAMP: the record ${name}-0 at offset 4 has no valid time: it is -1`)
     await until(['a=1', 'a=2', 'a=3', 'a=4'])
@@ -216,6 +218,16 @@ describe('one node', () => {
     const { failure } = start({ timer, record: (one, context) => (one.key === 'a' ? counter.record(one, context) : record(one, context)) })
     expect(await failure).toContain(message)
     await until(['a=1', 'a=2'])
+  })
+
+  it('refuses a missing group, a join without one of its topics, and a duration as the time of a timer', async () => {
+    const { tm } = shared()
+    const [{ In, Out, start, send }, other] = [await open(tm), await open(tm)]
+    expect(() => tm.processor(In, {} as never)).toThrow(expect.objectContaining({ code: 'INVALID_GROUP_ID' }))
+    const joined = joinTopics(In, other.In, { within: 1, unmatched: true, value: (left) => left, to: Out })
+    expect(await start(joined).failure).toContain(`USAGE: the join needs topic ${other.name}`)
+    await send('a', Date.now())
+    expect(await start({ record: (_, { timers }) => timers.set(HOUR_MS), timer() {} }).failure).toContain('looks like a duration')
   })
 
   it('names the record of a handler that does not return', async () => {
