@@ -28,12 +28,13 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await topic.values()).toEqual(['0', 'accepted'])
   })
 
-  it('does not fill a partition with the dependents of a delayed job', async () => {
+  it('runs a delayed job before its dependents, although they are more than its partition has room for', async () => {
     const topic = await limited('dependents', 2, 1)
     const queue = topic.cluster.tm.queue(topic.name, { group: 'g' })
     const first = await queue.add('first', { partition: 0, delay: '2s' })
-    await Promise.all([topic.finish(7), ...numbers(5).map((value) => queue.add(value, { partition: 0, after: [first] }))])
-    expect((await topic.values()).slice(0, 2)).toEqual(['0', 'first'])
+    const added = numbers(5).map((value) => queue.add(`after ${value}`, { partition: 0, after: [first] }))
+    const [finished] = await Promise.all([topic.finish(7), ...added])
+    expect(finished).toEqual(['0', 'first', ...numbers(5).map((value) => `after ${value}`)])
   })
 
   it("applies a queue's deliveryTimeout to a transaction that has none", async () => {

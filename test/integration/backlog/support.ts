@@ -47,12 +47,14 @@ export class Limited {
     return this.cluster.fetch(`/topics/${this.name}/records`, init)
   }
 
-  async finish(count: number, group = 'g', outcome: 'ack' | 'reject' = 'ack'): Promise<void> {
-    let left = count
+  /** Returns the values of the jobs. */
+  async finish(count: number, group = 'g', outcome: 'ack' | 'reject' = 'ack'): Promise<string[]> {
+    const values: string[] = []
     for await (const job of this.cluster.tm.queue(this.name, { group, start: 'earliest' }).receive({ max: 1 })) {
       await job[outcome]()
-      if (--left === 0) break
+      if (values.push(String(job.value)) === count) break
     }
+    return values
   }
 
   async values(partition = 0): Promise<string[]> {

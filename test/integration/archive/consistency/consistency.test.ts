@@ -38,6 +38,9 @@ const CONCURRENT_RESTORES = 3
 /** The maximum difference between the time of a point and the instant whose state it has. */
 const TIME_TOLERANCE_MS = 1000
 
+/** The application never creates these. `schemas/kills-and-restore`, `workflows/orders` and `sim/scenarios/workflows` cover them. */
+const UNUSED_TOPICS = ['__schemas', '__runs', '__job_output']
+
 const place = usePlace()
 
 interface Copy {
@@ -129,8 +132,7 @@ async function runOriginal(directory: string): Promise<Original> {
 
 async function takeCopies({ tm, nodes }: SecuredProcesses, store: string, directory: string): Promise<Copy[]> {
   const chance = streamOf(SEED, 'copies')
-  // The application uses no schemas. `test/integration/schemas/kills-and-restore.test.ts` compacts and restores their topic.
-  for (const topic of COMPACTED_INTERNAL_TOPICS.filter((name) => name !== '__schemas'))
+  for (const topic of COMPACTED_INTERNAL_TOPICS.filter((name) => !UNUSED_TOPICS.includes(name)))
     await expect.poll(() => isCompacted(tm, topic), { interval: 500 }).toBe(true)
   const copies: Copy[] = []
   let requestedMs = 0
