@@ -1,5 +1,6 @@
 /** Creates gRPC clients. All connections from clients and nodes go through `Dial`, so that tests can substitute a simulated network. */
 import * as grpc from '@grpc/grpc-js'
+import { nodeTimers } from '../../runtime/node.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import { NEVER_MS, watchConnection, type WatchRules } from './connection-watch.ts'
 import { type GrpcSocket, secureConnections, observeConnections } from './grpc-inside.ts'
@@ -90,7 +91,7 @@ function dial(address: string, options: grpc.ChannelOptions, clock: Clock, secur
       isConnecting = false
       if (stateOf() !== grpc.connectivityState.CONNECTING) return
       client = create()
-      watched.close()
+      closeForGood(watched)
     })
   }
   const ended = (): void => {
@@ -107,8 +108,14 @@ function dial(address: string, options: grpc.ChannelOptions, clock: Clock, secur
     makeUnaryRequest: caller('makeUnaryRequest'),
     makeClientStreamRequest: caller('makeClientStreamRequest'),
     makeBidiStreamRequest: caller('makeBidiStreamRequest'),
-    close: () => client.close(),
+    close: () => closeForGood(client),
   }
+}
+
+/** grpc-js resolves an address in a later tick, even if the channel has closed meanwhile. That revives it, and it then reconnects forever. */
+function closeForGood(client: grpc.Client): void {
+  client.close()
+  nodeTimers.nextTurn(() => client.close())
 }
 
 /**

@@ -178,7 +178,7 @@ const RESTRICTIONS: readonly Restriction[] = [
   },
   { from: /^test\/support\//, to: /^scripts\//, why: 'scripts depend on test/support/, so it must not depend on them' },
   {
-    from: /^(?!runtime\/|test\/|testing\/|scripts\/|cli\/|broker\/node\/server\.ts|client\/(connect|outbox\/outbox)\.ts)/,
+    from: /^(?!runtime\/|test\/|testing\/|scripts\/|cli\/|broker\/node\/server\.ts|client\/(connect|outbox\/outbox)\.ts|protocol\/grpc\/grpc-dial\.ts)/,
     to: /^runtime\/node/,
     why: 'only the composition roots may create the real Runtime; take one as a parameter',
   },

@@ -31,7 +31,7 @@ it('a connection to a node that accepts it but stays silent is abandoned, and th
   mute.close()
 })
 
-it('a client that is closed while its node is unreachable does not reconnect', async () => {
+it.each(['after', 'during'])('a client that is closed %s its first call to an unreachable node does not reconnect', async (when) => {
   let count = 0
   const broken = net.createServer((socket) => {
     count++
@@ -43,8 +43,10 @@ it('a client that is closed while its node is unreachable does not reconnect', a
   const ask = (client: GrpcClient): Promise<unknown> =>
     new Promise((resolve) => client.makeUnaryRequest('/x/Y', same, same, Buffer.alloc(0), resolve))
   const client = dialGrpc(`127.0.0.1:${(broken.address() as net.AddressInfo).port}`, options, nodeClock)
-  expect(await ask(client)).toMatchObject({ code: 14 })
+  const answer = ask(client)
+  if (when === 'after') await answer
   client.close()
+  expect(await answer).toMatchObject({ code: 14 })
   const before = count
   await new Promise((resolve) => setTimeout(resolve, 1000))
   broken.close()
