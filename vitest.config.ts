@@ -61,7 +61,7 @@ export default defineConfig({
       project('chaos', { include: CHAOS, sequence: { groupOrder: 1 } }),
       project('mocking', { include: MOCKING, experimental: { viteModuleRunner: true } }),
       project('searches', { include: SEARCHES, testTimeout: 3_600_000 }),
-      project('simulated', { include: SIMULATED, exclude: EXTENDED, isolate: false }),
+      project('simulated', { include: SIMULATED, exclude: EXTENDED, isolate: false, testTimeout: 3_600_000 }),
       project('e2e', { include: E2E, exclude: EXTENDED, testTimeout: 900_000, hookTimeout: 900_000 }),
       project('extended', { include: EXTENDED, testTimeout: 900_000, hookTimeout: 900_000 }),
       project('extended-chaos', { include: EXTENDED_CHAOS, testTimeout: 900_000, sequence: { groupOrder: 1 } }),

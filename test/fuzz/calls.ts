@@ -24,6 +24,8 @@ import { SchemasService } from '../../protocol/gen/tidemark/v1/schemas.ts'
 import { TransactionAdminService } from '../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import { TransactionCoordinatorService } from '../../protocol/gen/tidemark/v1/transaction_coordinator.ts'
 import { TransactionsService } from '../../protocol/gen/tidemark/v1/transactions.ts'
+import { WorkflowCoordinatorService } from '../../protocol/gen/tidemark/v1/workflow_coordinator.ts'
+import { JobOutputService, WorkflowsService } from '../../protocol/gen/tidemark/v1/workflows.ts'
 import { logService } from '../../protocol/grpc/log-codec.ts'
 import { replicaService } from '../../protocol/grpc/replica-codec.ts'
 import type { Chance } from '../support/random.ts'
@@ -89,6 +91,9 @@ const CODECS = new Map(
     TransactionsService,
     TransactionAdminService,
     TransactionCoordinatorService,
+    WorkflowsService,
+    WorkflowCoordinatorService,
+    JobOutputService,
   ]
     .flatMap((service): Codec[] => Object.values(service))
     .map((codec) => [codec.path, codec]),

@@ -7,7 +7,8 @@ import { ALL_CALLS, codecOf } from '../calls.ts'
 import { sampleMessage } from '../messages.ts'
 
 /** Each stream supports some of these, and must refuse the others. */
-const CALLS = ALL_CALLS.filter(({ name }) => ['Decide', 'DescribeJobs', 'EndTransaction', 'Produce', 'Work'].includes(name))
+const NAMES = ['AppendToRuns', 'Decide', 'DescribeJobs', 'EndTransaction', 'Produce', 'ReadJobOutput', 'Work']
+const CALLS = ALL_CALLS.filter(({ name }) => NAMES.includes(name))
 const CALLERS = ['{"isNode":true}', '{"user":"app","host":"127.0.0.1"}', '{"clientId":7}', 'null', '[]', '{', '']
 
 export function callStreamConversation(chance: Chance): Buffer {

@@ -22,6 +22,8 @@ const DESCRIBE_JOBS = {
   request: JobsService.describeJobs.requestSerialize(fromPartial(DescribeJobsRequest, { topic: 'jobs', group: 'g' })),
 }
 
+const JOURNAL_CALLS = ['AppendToRuns', 'LeaseRuns', 'ReadJobOutput', 'ReadRuns', 'SendToRuns', 'StartRecordRuns', 'WriteJobOutput']
+
 const callerOf = (user: string): string => Buffer.from(JSON.stringify({ user, host: '127.0.0.1' })).toString('base64url')
 
 /** Opens a stream. The returned function sends one call at a time, and resolves with the error code of the call or the stream, or `ok`. */
@@ -58,7 +60,7 @@ it.each(['NodeCallStream', 'ReplicaStream'] as const)('S07 a %s requires the clu
 })
 
 it.each([
-  ['CallStream', AS_ADMIN, ['DescribeJobs', 'EndTransaction']],
+  ['CallStream', AS_ADMIN, ['DescribeJobs', 'EndTransaction', ...JOURNAL_CALLS].sort()],
   ['NodeCallStream', AS_NODE, ['Decide', 'DescribeJobs', 'Produce', 'Work']],
 ] as const)('S06 a %s refuses all methods except its own', async (method, credentials, expected) => {
   const [node] = (await startGuarded(1)) as [TestNode]

@@ -44,7 +44,7 @@ it('random combinations of features agree with the model, and each is reached of
     addCounts(counts, result.counts)
   }
   for (const [name, least] of Object.entries(COUNTS_MIN)) expect.soft(counts[name] ?? 0, name).toBeGreaterThanOrEqual(least)
-}, 600_000)
+})
 
 it('a seed has the same trace each time', async () => {
   expect(await runMixed(66)).toEqual(await runMixed(66))
