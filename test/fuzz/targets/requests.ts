@@ -2,6 +2,7 @@
 import http2 from 'node:http2'
 import { decodeRequest } from '../../../broker/transport/grpc/requests.ts'
 import { decodeErrorDetail, ERROR_TRAILER } from '../../../protocol/grpc/error-wire.ts'
+import { workflow } from '../../../client/index.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Chance } from '../../support/random.ts'
 import { startTidemark, type TestTidemark } from '../../../testing/index.ts'
@@ -70,6 +71,7 @@ class NodeUnderFire {
     const { topicId } = await tm.admin.describeTopic('orders')
     this.#topicId = Buffer.from(topicId, 'base64url')
     await tm.producer().send('orders', { value: 'x' })
+    await tm.workflow(workflow('orders')).start(undefined, { id: 'g' })
     this.#session = http2.connect(`http://${this.#node.address}`)
     this.#session.on('error', () => {})
     this.#ticking = setInterval(() => this.#ticks++, TICK_MS)
