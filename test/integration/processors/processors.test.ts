@@ -140,7 +140,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await send('a')
     await runUntil(['a=1'])
     await tm.admin.groups.resetOffsets(name, 'earliest')
-    expect(await start(counter).failure).toContain('its state includes the records up to 1; reset it to 1')
+    const refusing: Handlers = { record: () => Promise.reject(new Error('a record was processed again')) }
+    expect(await start(refusing).failure).toContain('its state includes the records up to 1; reset it to 1')
     await send('a')
     await tm.admin.groups.resetOffsets(name, 'latest')
     await send('a')
