@@ -24,6 +24,7 @@ it('loses no acknowledged record in three power cuts', async (context) => {
 it('loses records that were acknowledged without fsync, which shows that the power cuts are effective', async (context) => {
   disk = CuttableDisk.make()
   if (disk === undefined) return context.skip(NEEDS)
-  const { problems } = await cutPower(disk, { seed: 1, cuts: 5, durability: 'replicated' })
+  // A cut loses nothing if the node has just flushed. The run ends at the first one that does.
+  const { problems } = await cutPower(disk, { seed: 1, cuts: 25, durability: 'replicated' })
   expect(problems).toContainEqual(expect.stringMatching(LOST_RECORD))
 })
