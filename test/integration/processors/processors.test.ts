@@ -109,7 +109,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     }
     using emitted = vi.spyOn(process, 'emitWarning')
     expect(await start(failing).failure).toBe('OWN: three')
-    expect(emitted.mock.calls.join()).toContain(`processor ${name}: it stops at the record ${name}-0 at offset 2`)
+    expect(emitted.mock.calls.map(([message]) => String(message)).join()).toContain(
+      `processor ${name}: it stops at the record ${name}-0 at offset 2`,
+    )
     await until(['a=1', 'a=2'])
     expect(await start(counter).failure).toContain(`INVALID_TIMESTAMP: the record ${name}-0 at offset 4 has no valid time: it is -1`)
     await until(['a=1', 'a=2', 'a=3', 'a=4'])

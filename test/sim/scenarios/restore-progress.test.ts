@@ -19,8 +19,8 @@ it('shows what is left while the changelog arrives slowly, and nothing afterward
     }
     const send = () => cluster.run(app.tm.producer().send(PARTS, { key: 'k', value: 'v', partition: 0 }))
     const restoring = async () => {
-      const [{ metadata = '' } = {}] = await cluster.run(s.admin.groups.offsets('counter'))
-      return parseProcessorReport(metadata)?.restoring
+      const [first] = await cluster.run(s.admin.groups.offsets('counter'))
+      return parseProcessorReport(first?.metadata ?? '')?.restoring
     }
     await send()
     const stopFirst = start('first')
