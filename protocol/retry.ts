@@ -89,9 +89,9 @@ export function untilAborted<T>(promise: Promise<T>, signal: AbortSignal | undef
     return Promise.reject(cancelled(signal))
   }
   return new Promise((resolve, reject) => {
-    const abort = (): void => reject(cancelled(signal))
-    signal.addEventListener('abort', abort, { once: true })
-    promise.then(resolve, reject).finally(() => signal.removeEventListener('abort', abort))
+    const observer = { onAbort: () => reject(cancelled(signal)) }
+    observeAbort(signal, observer)
+    promise.then(resolve, reject).finally(() => unobserveAbort(signal, observer))
   })
 }
 

@@ -72,6 +72,13 @@ export function unobserveAbort(signal: AbortSignal, observer: AbortObserver): vo
   signal.removeEventListener('abort', notifyObservers)
 }
 
+const NO_OBSERVER: AbortObserver = { onAbort() {} }
+
+/** Keeps the shared listener until `signal` aborts. Use it for a short-lived signal that many operations observe one after the other. */
+export function keepObserved(signal: AbortSignal): void {
+  observeAbort(signal, NO_OBSERVER)
+}
+
 function notifyObservers(this: AbortSignal): void {
   for (const observer of observersOf.get(this) ?? []) observer.onAbort(this)
   observersOf.delete(this)

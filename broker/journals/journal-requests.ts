@@ -110,7 +110,12 @@ export async function readJournals<J extends Journal>(
     if (broker.view.image.topics.get(owner.name)?.topicId !== owner.topicId)
       throw invalidRequest(`topic ${owner.name} was deleted`, 'UNKNOWN_TOPIC')
     const keys: string[] = []
-    const plans: (Plan<J> | JournalPage | Promise<Plan<J> | JournalPage>)[] = []
+    const plans: (Plan<J> | JournalPage)[] = []
+    const pending: Promise<unknown>[] = []
+    const planLater = (planned: Promise<Plan<J> | JournalPage>): void => {
+      const at = plans.push(emptyPage(0)) - 1
+      pending.push(planned.then((one) => (plans[at] = one)))
+    }
     /** By shard: of the journals that are planned at once, the one that was written last. */
     const newest = new Map<JournalShard<J>, J>()
     const recordsMax = Math.ceil(RESPONSE_RECORDS / cursors.length)
@@ -120,10 +125,10 @@ export async function readJournals<J extends Journal>(
         const { shard, key } = store.locate(owner, cursor.id)
         const journal = shard.entities.get(key)
         const plan = (): Promise<Plan<J>> => store.change(shard, key, (current) => () => planOf(shard, current, cursor, index, recordsMax))
-        if (journal?.exists !== true && onMissing !== undefined) plans.push(onMissing(shard, key, cursor.id).then(plan).catch(failed))
+        if (journal?.exists !== true && onMissing !== undefined) planLater(onMissing(shard, key, cursor.id).then(plan).catch(failed))
         else if (maxWaitMs > 0 && !hasNews(journal, cursor))
           keys.push(cursor.selection === JournalSelection.OUTCOME ? outcomeKey(key) : key)
-        else if (journal === undefined) plans.push(plan().catch(failed))
+        else if (journal === undefined) planLater(plan().catch(failed))
         else {
           plans.push(planOf(shard, journal, cursor, index, recordsMax))
           if (journal.writtenOffset >= (newest.get(shard)?.writtenOffset ?? 0)) newest.set(shard, journal)
@@ -133,8 +138,8 @@ export async function readJournals<J extends Journal>(
       }
     }
     if (plans.length > 0) {
-      await Promise.all(newest.entries().map(([shard, { key }]) => shard.committed(key)))
-      return { pages: await fillPages(call, await Promise.all(plans)), leaders: store.leaders }
+      await Promise.all([...pending, ...newest.entries().map(([shard, { key }]) => shard.committed(key))])
+      return { pages: await fillPages(call, plans), leaders: store.leaders }
     }
     if (context.signal.aborted || clock.monotonic() >= untilMs) return { pages: [], leaders: store.leaders }
     await store.waiters.wait(keys, untilMs, context.signal)

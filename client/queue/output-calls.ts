@@ -3,6 +3,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { type JournalPage, JournalSelection } from '../../protocol/gen/tidemark/v1/journals.ts'
 import type { JobOutputWrite } from '../../protocol/gen/tidemark/v1/workflows.ts'
 import { checkChunk, outputIdOf } from '../../protocol/journals/entries.ts'
+import { keepObserved } from '../../runtime/abort.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { Batches, type CallLimits, Coordinators, JournalReads } from '../journals/journal-calls.ts'
 import { encodeChunk, newLeaseToken } from '../journals/output-items.ts'
@@ -68,6 +69,7 @@ export class OutputWriter {
   constructor(client: ClusterClient, queue: QueueName, job: WrittenJob) {
     this.#calls = outputCallsOf(client, queue)
     this.#job = job
+    keepObserved(job.signal)
     this.#lease = newLeaseToken(client.runtime.random)
   }
 

@@ -1,5 +1,5 @@
 /** Follows the output of a run or a job to its end, for the library and for server-sent events. */
-import { linkAbort } from '../../runtime/abort.ts'
+import { keepObserved, linkAbort } from '../../runtime/abort.ts'
 import type { Timers } from '../../runtime/runtime.ts'
 import { TidemarkError } from '../errors.ts'
 import type { JournalPage, RunEnded } from '../gen/tidemark/v1/journals.ts'
@@ -106,6 +106,7 @@ export async function* followJob<Status extends FollowedStatus>(job: FollowedJob
   let place = yield* moveTo(status, job.name, given)
   if (!isFinalState(status.state)) {
     const { signal, abort, release } = linkAbort(job.signal)
+    keepObserved(signal)
     const finished = job.finished(signal).finally(abort)
     finished.catch(() => {})
     try {
