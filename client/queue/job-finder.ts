@@ -1,6 +1,7 @@
 /** Finds jobs by their keys. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { FindJobsResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
+import { BACKOFF_MAX_MS, sleep } from '../../protocol/retry.ts'
 import { mapConcurrently } from '../../runtime/concurrently.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { withJson } from '../json-form.ts'
@@ -81,6 +82,7 @@ async function* pagesOf(
   do {
     const page = await client.call('findJobs', { ...queue, key, cursor }, { signal, attemptTimeoutMs: ATTEMPT_TIMEOUT_MS })
     yield page
+    if (cursor !== '' && page.nextCursor === cursor) await sleep(BACKOFF_MAX_MS, client.runtime.timers, signal)
     cursor = page.nextCursor
   } while (cursor !== '')
 }

@@ -119,6 +119,10 @@ const USES: Readonly<Record<string, readonly Use[]>> = {
   redriveDeadLetters: [(tm, world) => tm.admin.queues.deadLetters.redrive(QUEUE, { max: 3, signal: timeoutSignal(world) })],
   dropDeadLetters: [(tm, world) => tm.admin.queues.deadLetters.drop(QUEUE, { rate: 10, signal: timeoutSignal(world) })],
   describeQueues: [({ admin }) => admin.queues.describe()],
+  findJobs: [
+    (tm, world) => tm.admin.queues.find({ key: 'k', signal: timeoutSignal(world) }),
+    (tm, world) => tm.admin.queues.backlogsByKey(QUEUE, { signal: timeoutSignal(world) }),
+  ],
   peekJobs: [({ admin }) => admin.queues.peek(QUEUE, 0)],
   resetQueue: [({ admin }) => admin.queues.reset(QUEUE, 'earliest')],
   deleteQueue: [({ admin }) => admin.queues.delete(QUEUE)],
