@@ -2,37 +2,27 @@
  * The format of `__runs` and `__job_output`. A key is the kind (1 byte), a number (a big-endian double) and the journal's key in UTF-8. The
  * number is the record's own offset, 0 for a lease, or the producer id of staged entries. The values are messages of `journals.proto`.
  */
-import { BinaryWriter } from '@bufbuild/protobuf/wire'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JournalRecord, RunLease, StagedEntries } from '../../protocol/gen/tidemark/v1/journals.ts'
+import { encodeMessage } from '../../protocol/journals/encoding.ts'
 import type { EncodedRecord } from '../coordinator/shard-log.ts'
 import type { StoredRecord } from './journal.ts'
 
 const KINDS = ['record', 'lease', 'staged'] as const
 const PREFIX_BYTES = 9
 
-/** Shared, because a new one allocates and grows its buffer for each record. */
-const WRITER = new BinaryWriter()
-
 export function encodeStored(stored: StoredRecord): EncodedRecord {
   const key = Buffer.allocUnsafe(PREFIX_BYTES + Buffer.byteLength(stored.key))
   key[0] = KINDS.indexOf(stored.kind)
   key.writeDoubleBE(stored.kind === 'record' ? stored.offset : stored.kind === 'staged' ? stored.producerId : 0, 1)
   key.write(stored.key, PREFIX_BYTES)
-  const value = encodeValue(stored)
-  // The copy comes from Node's pool. Asking a small array for its `buffer` would allocate one outside the heap.
-  return { key, value: value && Buffer.from(value) }
+  return { key, value: encodeValue(stored) }
 }
 
-function encodeValue({ kind, value }: StoredRecord): Uint8Array | null {
+function encodeValue({ kind, value }: StoredRecord): Buffer | null {
   if (value === null) return null
-  try {
-    if (kind === 'record') return JournalRecord.encode(value, WRITER).finish()
-    return (kind === 'lease' ? RunLease.encode(value, WRITER) : StagedEntries.encode(value, WRITER)).finish()
-  } catch (error) {
-    WRITER.finish()
-    throw error
-  }
+  if (kind === 'record') return encodeMessage(JournalRecord, value)
+  return kind === 'lease' ? encodeMessage(RunLease, value) : encodeMessage(StagedEntries, value)
 }
 
 /** Throws `CORRUPT_LOG`. */
