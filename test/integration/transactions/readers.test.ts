@@ -79,11 +79,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     }
 
     const polling = httpPage(cluster, `${next}&wait=${NEVER}`)
-    const { body } = await cluster.fetch(`${path}?from=earliest`, { headers: { accept: 'text/event-stream' } })
+    // Collecting the response would cancel a body that is not being read yet.
+    const stream = await cluster.fetch(`${path}?from=earliest`, { headers: { accept: 'text/event-stream' } })
     await open.abort()
     expect(await polling).toMatchObject({ values: ['plain-3'] })
     let events = ''
-    for await (const text of body?.pipeThrough(new TextDecoderStream()) ?? []) if ((events += text).includes('plain-3')) break
+    for await (const text of stream.body?.pipeThrough(new TextDecoderStream()) ?? []) if ((events += text).includes('plain-3')) break
     expect([...events.matchAll(/"value":"(.*?)"/g)].map(([, value]) => value)).toEqual([...COMMITTED, 'plain-3'])
   })
 
