@@ -41,14 +41,16 @@ export class NodeWaits {
     return this.#states.some(({ state }) => state.counts.dead > 0)
   }
 
-  /** One id for each attempt of a job, step or webhook delivery that is in progress. */
+  /** One id for each attempt of a job, step or webhook delivery that is in progress, and for each job that a run awaits. */
   leases(): string[] {
     const jobs = this.#states.flatMap(({ state }) => {
       const leased = state.counts.leased === 0 ? [] : jobsOf(state).filter(([, job]) => job.state === 'leased')
       return leased.map(([offset, { attempts }]) => JSON.stringify([state.queueId, offset, attempts]))
     })
     const runs = this.#broker.workflows.runs.active().flatMap(({ busy }) => [...busy].filter(({ lease }) => lease !== undefined))
-    return [...jobs, ...runs.map(({ key, length }) => `${key} ${length}`)]
+    // A run learns of the end of its job some milliseconds later, so its wait counts as new whenever the leased jobs change.
+    const calls = this.#broker.workflows.calls.awaitedJobs.map((id) => `${id} ${jobs.length}`)
+    return [...jobs, ...calls, ...runs.map(({ key, length }) => `${key} ${length}`)]
   }
 
   /** The time until the next delayed record or schedule is due. Infinity if there is none. */

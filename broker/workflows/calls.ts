@@ -46,6 +46,10 @@ export class Calls {
     return this.#reporting.size > 0
   }
 
+  get awaitedJobs(): string[] {
+    return this.#jobs.ids
+  }
+
   /** Ends the wait once its job has finished. Does nothing for other waits. */
   watch(shard: JournalShard<Run>, run: Run, wait: WaitOpened): void {
     const { job } = wait

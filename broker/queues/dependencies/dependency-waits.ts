@@ -40,6 +40,10 @@ export class DependencyWaits {
     this.#failoverMs = failoverMs
   }
 
+  get ids(): string[] {
+    return [...this.#waits.keys()]
+  }
+
   add(id: string, listener: DependencyListener): void {
     if (this.#isClosed || this.#waits.get(id)?.listeners.add(listener) !== undefined) return
     const wait = { id, order: orderOfJob(parseJobId(id)), listeners: new Set([listener]) }
