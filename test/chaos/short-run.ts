@@ -27,7 +27,8 @@ export async function runChaos(faults: number, seed: number, kinds: string, ...m
     (failed: { readonly stdout: string; readonly stderr: string }) => failed,
   )
   const said = `${run.stdout}\n${run.stderr}`
-  expect(said).toMatch(/^anomalies: 0$/m)
+  // The anomalies are at the end of a long output, which a viewer of the log may cut off.
+  expect(said, said.match(/^ANOMALY .*/gm)?.join('\n')).toMatch(/^anomalies: 0$/m)
   const result = JSON.parse(readFileSync(join(directory, 'result.json'), 'utf8')) as Result
   expect(result.faults).toBeGreaterThanOrEqual(faults)
   expect(result.checked).toBeGreaterThanOrEqual(result.acknowledged)
