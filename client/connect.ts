@@ -13,7 +13,7 @@ import { Consumer } from './consumer/consumer.ts'
 import { GroupConsumer, type TransactionalConsumer } from './group/group-consumer.ts'
 import type { GroupConsumerOptions, TransactionalConsumerOptions } from './group/types.ts'
 import { checkKnown, type KnownOptions } from './known-options.ts'
-import { GroupProcessor } from './processor/processor.ts'
+import { createProcessor } from './processor/processor.ts'
 import type { Processor, ProcessorOptions } from './processor/types.ts'
 import { Producer } from './producer/producer.ts'
 import { Queue, type QueueSession } from './queue/queue.ts'
@@ -163,7 +163,7 @@ export class Tidemark implements AsyncDisposable {
     topics: AnyTopic | string | readonly (AnyTopic | string)[],
     options: ProcessorOptions<unknown, unknown, unknown>,
   ): Processor<unknown, unknown, unknown> {
-    return new GroupProcessor(this.#client, topics, options, {
+    return createProcessor(this.#client, topics, options, {
       opened: (session) => this.#opened(session),
       loadFiles: () => import('../runtime/node-sqlite.ts'),
     })

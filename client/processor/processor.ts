@@ -31,7 +31,11 @@ export interface ProcessorHost {
   readonly loadFiles: () => Promise<SqliteFiles>
 }
 
-export class GroupProcessor implements Processor<unknown, unknown, unknown> {
+export function createProcessor(...parts: ConstructorParameters<typeof GroupProcessor>): Processor<unknown, unknown, unknown> {
+  return new GroupProcessor(...parts)
+}
+
+class GroupProcessor implements Processor<unknown, unknown, unknown> {
   readonly #client: ClusterClient
   readonly #refs: InputRefs
   readonly #options: AnyOptions

@@ -9,6 +9,7 @@ import type { OutputChunk, Plugin } from 'rolldown'
 import { FORMAT_PACKAGES } from '../../schemas/formats.ts'
 import { bundle, compiled, output, packageOf, requireOf, writeEsModules } from './bundle.ts'
 import { writeDeclarations } from './declarations.ts'
+import { DEFER_FACTORIES, DEFERRED_ENTRIES } from './deferred.ts'
 import { REAL_TIMERS, USE_REAL_TIMERS } from './real-timers.ts'
 
 export const CLIENT = 'client/index'
@@ -49,9 +50,9 @@ const OPTIONAL_REQUIRES: Plugin = {
 export async function buildLibrary(): Promise<OutputChunk[]> {
   const chunks = await bundle({
     entries: [CLIENT, SCHEMAS, STREAMS, VERSION_CHECK, REAL_TIMERS],
-    renamed: { [GRPC]: '@grpc/grpc-js' },
+    renamed: { [GRPC]: '@grpc/grpc-js', ...DEFERRED_ENTRIES },
     directory: 'library',
-    plugins: [USE_REAL_TIMERS, PORTABLE_REQUIRES, OPTIONAL_REQUIRES],
+    plugins: [DEFER_FACTORIES, USE_REAL_TIMERS, PORTABLE_REQUIRES, OPTIONAL_REQUIRES],
     groups: (loadedBy) => [
       { name: 'grpc', priority: 3, test: /node_modules[\\/]@grpc/ },
       { name: 'client', priority: 2, test: loadedBy(['client/connect']) },

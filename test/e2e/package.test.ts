@@ -243,7 +243,7 @@ await tm.producer().send(Values, { value: { kind: { case: 'numberValue', value: 
     expect(stdout).toBe('')
   })
 
-  it('does not load native, server or schema code with the client', async () => {
+  it('does not load native, server, schema, outbox or processor code with the client', async () => {
     await write(
       'loads.mjs',
       `import { registerHooks } from 'node:module'
@@ -262,12 +262,33 @@ console.log(JSON.stringify({ connect: typeof connect, loaded }))
     // The bundles mark each source file with a `// <module>/…` comment, which shows the modules that were loaded.
     const rooms = texts.flatMap((text) => [...text.matchAll(/^\/\/ (\w+)\//gm)].map(([, room = '']) => room))
     expect([...new Set(rooms)].sort()).toEqual(['client', 'protocol', 'runtime'])
-    expect(texts.join('\n').match(/^\/\/ client\/schemas\/.*/gm)).toBeNull()
+    expect(texts.join('\n').match(/^\/\/ client\/(schemas|outbox|processor|streams)\/.*/gm)).toBeNull()
     // Stack traces need the names of functions and private methods.
     for (const name of [/function connect\(/, /async #\w{5,}\(/]) expect(texts.some((text) => name.test(text))).toBe(true)
     expect(loaded.filter((url) => /\/(level|classic-level|pino|prom-client|commander|avsc|ajv|protobufjs|@bufbuild)\//.test(url))).toEqual(
       [],
     )
+  })
+
+  it('loads the outbox and processors when they are first used', async () => {
+    await write(
+      'counts.mjs',
+      `import { DatabaseSync } from 'node:sqlite'
+import { json, postgresOutbox, sqliteOutbox, TidemarkError } from 'tidemark'
+import { startTidemark } from 'tidemark/testing'
+await using node = await startTidemark()
+await using tm = await node.connect()
+await tm.admin.createTopic('rows')
+const db = new DatabaseSync(':memory:')
+const outbox = sqliteOutbox(db)
+outbox.send(db, 'rows', { value: 'first' })
+void outbox.relay(tm)
+const processor = tm.processor('rows', { group: 'counter', state: json(), directory: 'state' })
+await processor.run({ record({ value }) { console.log(String(value)); void processor.close() } })
+try { postgresOutbox() } catch (error) { console.log(error instanceof TidemarkError) }
+`,
+    )
+    expect(await node('counts.mjs')).toMatchObject({ stdout: 'first\ntrue\n' })
   })
 
   it.each(['memory', 'disk'])('starts a real node in the process of a test, with its data in %s', async (storage) => {
