@@ -72,7 +72,7 @@ class PostgresTable implements OutboxTable {
     this.name = schema + names.rows
     this.#relay = schema + names.relay
     // The check comes first, so that a role without the CREATE privilege can use existing tables.
-    this.#creation = `DO ${literal(`BEGIN IF to_regclass(${literal(this.name)}) IS NULL OR to_regclass(${literal(this.#relay)}) IS NULL THEN
+    this.#creation = `IF to_regclass(${literal(this.name)}) IS NULL OR to_regclass(${literal(this.#relay)}) IS NULL THEN
       PERFORM pg_advisory_xact_lock(${CREATION_LOCK});
       CREATE TABLE IF NOT EXISTS ${this.#relay} (
         one boolean PRIMARY KEY DEFAULT true CHECK (one), id uuid NOT NULL DEFAULT gen_random_uuid(), owner text, batch text, ids bigint[]);
@@ -83,16 +83,12 @@ class PostgresTable implements OutboxTable {
         CREATE INDEX ${names.waiting} ON ${this.name} (id) WHERE error IS NULL;
         CREATE INDEX ${names.refused} ON ${this.name} (sha256(key)) WHERE error IS NOT NULL;
       EXCEPTION WHEN duplicate_table THEN END;
-      END IF; END`)}`
+      END IF;`
   }
 
   /** The first writes create the tables in their own transaction. Waiting for another connection could deadlock a full pool. */
   async insert(client: PostgresTransaction, rows: readonly NewRow[]): Promise<void> {
     if (rows.length === 0) return
-    if (!this.#exists) {
-      await run(client, [this.#creation])
-      this.create().catch(() => {})
-    }
     const lists = rows.map(({ kind, topic, key, value, options }) => [
       kind,
       topic,
@@ -102,11 +98,15 @@ class PostgresTable implements OutboxTable {
     ])
     const insert = `INSERT INTO ${this.name} (kind, topic, key, value, options)
       SELECT r->>0, r->>1, decode(r->>2, 'base64'), decode(r->>3, 'base64'), r->>4 FROM jsonb_array_elements(`
-    await run(client, [insert, '::text::jsonb) WITH ORDINALITY AS given (r, n) ORDER BY n'], JSON.stringify(lists))
+    const [given, order] = [JSON.stringify(lists), '::text::jsonb) WITH ORDINALITY AS given (r, n) ORDER BY n']
+    if (this.#exists) return void (await run(client, [insert, order], given))
+    // With two statements, a write that is not awaited would insert its row after a rollback.
+    await run(client, [block(`${this.#creation} ${insert}${literal(given)}${order};`)])
+    this.create().catch(() => {})
   }
 
   create(): Promise<void> {
-    this.#creating ??= this.#query(this.#creation)
+    this.#creating ??= this.#query(block(this.#creation))
       .then(() => void (this.#exists = true))
       .finally(() => (this.#creating = undefined))
     return this.#creating
@@ -207,6 +207,10 @@ function run(client: PostgresTransaction, strings: readonly string[], ...values:
   return typeof client === 'function'
     ? client(Object.assign([...strings], { raw: strings }), ...values)
     : client.query(strings.join('$1'), values)
+}
+
+function block(statements: string): string {
+  return `DO ${literal(`BEGIN ${statements} END`)}`
 }
 
 function literal(text: string): string {

@@ -73,6 +73,7 @@ class Relay {
   #batch = '-'
   #status = { lagMs: 0, refused: 0 }
   #statusAtMs = 0
+  #ensuredAtMs = 0
   /** Halves when a batch is refused, until the row is found, and doubles when one is published. */
   #limit = BATCH_ROWS
   #refusal: { readonly row: Row; readonly error: TidemarkError } | undefined
@@ -105,7 +106,7 @@ class Relay {
         commit: 'manual',
         ...(sessionTimeout !== undefined && { sessionTimeout }),
       })
-      await untilAborted(ensureTopic(this.#client, OUTBOX_TOPIC, { partitions: 1 }), this.#signal)
+      await this.#ensureTopic()
       const session = new GroupSession(this.#client, subscriptionTo<Buffer, Buffer>(OUTBOX_TOPIC), settings, new GroupEmitter())
       try {
         session.pause(undefined)
@@ -118,6 +119,11 @@ class Relay {
     })
   }
 
+  async #ensureTopic(): Promise<void> {
+    await this.#unlessStopped(ensureTopic(this.#client, OUTBOX_TOPIC, { partitions: 1 }))
+    this.#ensuredAtMs = this.#client.runtime.clock.monotonic()
+  }
+
   /** Repeats `work` until the relay stops, `session` fails, or an error is permanent. */
   async #retrying(work: () => Promise<void>, session?: GroupSession<Buffer, Buffer>): Promise<void> {
     const { clock, random, timers } = this.#client.runtime
@@ -127,7 +133,8 @@ class Relay {
       } catch (caught) {
         const error = TidemarkError.from(caught)
         if (this.#signal.aborted) return
-        if (!isPassing(error)) throw error
+        // The topic of the relays is created again.
+        if (!isPassing(error) && error.code !== 'UNKNOWN_TOPIC') throw error
         const failures = (this.#failures ??= { count: 0, sinceMs: clock.monotonic() })
         if (clock.monotonic() - failures.sinceMs >= QUIET_MS) this.#warn('TIDEMARK_RETRYING', error.message)
         await sleep(backoffMs(++failures.count, random, error.retryAfterMs), timers, this.#signal).catch(() => {})
@@ -138,7 +145,11 @@ class Relay {
   async #lead(session: GroupSession<Buffer, Buffer>): Promise<void> {
     const { clock, timers } = this.#client.runtime
     const assigned = [...session.assigned].find(({ partition, state }) => partition === 0 && state === 'reading')
-    if (assigned === undefined) return sleep(POLL_MAX_MS / 4, timers, this.#signal)
+    if (assigned === undefined) {
+      // No relay is active if the topic was deleted.
+      if (clock.monotonic() - this.#ensuredAtMs >= REPORT_INTERVAL_MS) await this.#ensureTopic()
+      return sleep(POLL_MAX_MS / 4, timers, this.#signal)
+    }
     const term = { session, assigned, owner: this.#newId() }
     await this.#recover(term)
     while (!this.#signal.aborted && assigned.state === 'reading') {
@@ -153,18 +164,19 @@ class Relay {
   /** Ends the batch that the database has on record. */
   async #recover(term: Term): Promise<void> {
     const { session, assigned, owner } = term
+    // If this fails too, the row may not have been the cause.
+    const refusal = this.#refusal
+    this.#refusal = undefined
     const begun = await this.#unlessStopped(this.#table.claim(owner))
     const [committed] = await fetchCommitted([assigned], { calls: session.calls, memberId: session.memberId, signal: this.#signal })
     this.#batch = parseReport(committed?.metadata ?? '')?.batch ?? '-'
     // This commit proves that no other relay was active since the claim, and that a refusal was not one of every transaction.
     await this.#report(term)
     if (begun !== undefined) checkOwner(await this.#unlessStopped(this.#table.end(owner, begun === this.#batch)), term)
-    const refusal = this.#refusal
     if (refusal === undefined) return
     const { row, error } = refusal
     const reason = `${error.code}: ${error.message}`.replaceAll('\0', '')
     await this.#unlessStopped(this.#table.refuse(owner, row, reason, TOPIC_CODES.has(error.code) && error.message.includes(row.topic)))
-    this.#refusal = undefined
     this.#statusAtMs = Number.NEGATIVE_INFINITY
     this.#warn('TIDEMARK_OUTBOX_REFUSED', `row ${row.id} for ${row.topic} is set aside, and holds up its key: ${reason}`)
   }
@@ -237,6 +249,6 @@ function checkOwner(isOwner: boolean, { assigned }: Term): void {
 
 /** Whether the error says nothing about the rows, and may be gone at the next attempt. */
 function isPassing(error: TidemarkError): boolean {
-  if (error.code === 'UNKNOWN_TOPIC' && !error.message.includes(OUTBOX_TOPIC)) return false
+  if (error.code === 'UNKNOWN_TOPIC') return false
   return isWorthRestart(error) || error.code === 'CANCELLED' || error.code === 'STALLED'
 }

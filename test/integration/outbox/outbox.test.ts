@@ -249,6 +249,27 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       expect(await outbox.status()).toMatchObject({ waiting: 30 })
     })
 
+    it('rolls back a first write that is not awaited, and keeps quotes in a first write as text', async () => {
+      const { outbox, transaction, name, relay, until } = await open(shared(), url)
+      await outbox.create()
+      const pool = new Pool({ connectionString: url })
+      onTestFinished(() => pool.end())
+      const first = () => postgresOutbox(pool, { table: name })
+      let written: unknown
+      const failing = (client: never) => {
+        written = first().send(client, name, { value: 'rolled back' })
+        throw new Error('failed')
+      }
+      await expect(transaction(failing)).rejects.toThrow('failed')
+      await written
+      const text = `'); \\' $$ $1 "é"`
+      await transaction((client) => first().send(client, name, { key: 'k', value: text, headers: { [text]: text } }))
+      void relay()
+      await until([`k=${text}`])
+      const [message] = await Array.fromAsync(shared().tm.consumer(name, { start: 'earliest', end: 'now' }))
+      expect(String(message?.headers.get(text))).toBe(text)
+    })
+
     it('loses no new row after the database is restored to an earlier state', async () => {
       const { relay, name, query, send, until } = await open(shared(), url)
       void relay()

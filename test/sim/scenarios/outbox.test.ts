@@ -54,9 +54,11 @@ it.each(SEEDS)('publishes records, jobs and signals once and in order, with seed
       } else {
         // The relay dies with a request or a response in flight, which arrives after its successor has begun.
         const isAnswer = random() < 0.5
-        const held = cluster.network.hold(
-          (message) => message.isAnswer === isAnswer && /Transactions\/|CommitOffsets/.test(message.path) && random() < 0.3,
-        )
+        // One choice per method, because the status of a call cannot overtake its response.
+        const picks = new Map<string, boolean>()
+        const isPicked = (path: string) =>
+          picks.getOrInsertComputed(path, () => /Transactions\/|CommitOffsets/.test(path) && random() < 0.5)
+        const held = cluster.network.hold((message) => message.isAnswer === isAnswer && isPicked(message.path))
         await s.advance(100)
         relays[at]!.pause()
         healing.push(held.release.bind(held), () => relays[at]!.resume())
@@ -98,4 +100,29 @@ it('waits while the application has a transaction open or the group is paused, a
     process.kill()
     await jobs.skip(300_000)
     expect(warnings()).toEqual([expect.stringContaining('has no working relay')])
+  }))
+
+it('publishes in order while the leader stays slow, after the topic of the relays is deleted, and past a topic with a similar name', () =>
+  withJobs({ seed: 1 }, async (s, jobs) => {
+    const db = new DatabaseSync(':memory:')
+    const outbox = sqliteOutbox(db)
+    await s.cluster.run(s.admin.createTopic('events', { partitions: 1 }))
+    const [{ leader }] = (await s.cluster.run(s.admin.describeTopic('events'))).partitions
+    s.node(leader).disk.slowness = 200
+    void outbox.relay(s.cluster.openClient().tm, OPTIONS)
+    const written = Array.from({ length: 40 }, (_, at) => String(at))
+    for (const value of written) {
+      outbox.send(db, 'events', { key: 'k', value })
+      if (value === '10') outbox.send(db, 'old.outbox.relays', { value })
+      await s.advance(500)
+    }
+    const isDrained = () => db.prepare('SELECT 1 FROM tidemark_outbox WHERE error IS NULL').get() === undefined
+    await s.until('the outbox is empty', isDrained, 300_000)
+    await s.cluster.run(s.admin.deleteTopic('outbox.relays'))
+    outbox.send(db, 'events', { key: 'k', value: 'last' })
+    await s.until('the outbox is empty again', isDrained, 300_000)
+    await s.advance(10_000)
+    const records = jobs.app.tm.consumer('events', { start: 'earliest', end: 'now' })
+    expect(await s.cluster.run(Array.fromAsync(records, ({ value }) => String(value)))).toEqual([...written, 'last'])
+    expect(await outbox.refused()).toMatchObject([{ topic: 'old.outbox.relays', error: expect.stringMatching(/^UNKNOWN_TOPIC/) }])
   }))
