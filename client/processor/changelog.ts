@@ -70,7 +70,7 @@ export async function restore(log: ChangelogPartition, file: StateFile): Promise
     throw new TidemarkError('TOPIC_NOT_COMPACTED', `topic ${topic} holds the state of a processor, so it needs cleanup.policy=compact`)
   // The last commit may still lack its marker, so the stable offset is not enough.
   const end = latest.highWatermark ?? latest.offset
-  const [resume, resumedId] = String(file.get(RESUME_ID)).split(' ')
+  const [resume, resumedId] = String(file.get(RESUME_ID)?.bytes).split(' ')
   const own = checkpointIn(file)
   const from = Number(resume)
   const mayResume = own !== undefined && resumedId === topicId.toString('hex') && from >= Math.max(start, latest.tombstones.expiredBelow)
@@ -91,7 +91,7 @@ function descendsFrom({ terms, count }: Checkpoint, earlier: Checkpoint): boolea
 }
 
 function checkpointIn(file: StateFile): Checkpoint | undefined {
-  const bytes = file.get(CHECKPOINT_ID)
+  const bytes = file.get(CHECKPOINT_ID)?.bytes
   const checkpoint = bytes && (JSON.parse(String(bytes)) as Checkpoint)
   if (checkpoint === undefined || checkpoint.version === 1) return checkpoint
   throw new TidemarkError('UPGRADE_REQUIRED', 'the state of this processor was written by a later version of tidemark')

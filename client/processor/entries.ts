@@ -18,6 +18,8 @@ interface Cell {
   readonly id: string
   value: unknown
   dueMs: number | null
+  /** The due time in the file. Undefined unless the file is known to have the entry. */
+  storedDueMs: number | null | undefined
   /** Undefined unless the file lacks the value. */
   codec: EntryCodec<unknown> | undefined
 }
@@ -52,18 +54,18 @@ export class Entries {
   get<T>(id: string, codec: EntryCodec<T>): T | undefined {
     const cell = this.#cells.get(id)
     if (cell !== undefined) return cell.value as T | undefined
-    const recent = this.#recent.get(id)
-    const bytes = recent === undefined ? this.#file.get(id) : (recent.bytes ?? undefined)
+    const stored = this.#recent.get(id) ?? this.#file.get(id)
+    const bytes = stored?.bytes ?? undefined
     const value = bytes && codec.decode(bytes)
     this.memoryBytes += bytes?.length ?? 0
-    this.#addCell(id).value = value
+    this.#addCell(id, stored).value = value
     return value
   }
 
   /** Undefined deletes the entry. */
   set<T>(id: string, value: T | undefined, codec: EntryCodec<T>, dueMs: number | null): void {
     if (codec === BYTES && value !== undefined) this.memoryBytes += this.#checked(id, value as Buffer).length
-    const cell = this.#cells.get(id) ?? this.#addCell(id)
+    const cell = this.#cells.get(id) ?? this.#addCell(id, this.#recent.get(id))
     if (cell.codec === undefined) this.#unwritten.push(cell)
     cell.value = value
     cell.dueMs = dueMs
@@ -101,8 +103,8 @@ export class Entries {
     throw new TidemarkError('RECORD_TOO_LARGE', `${problem}; make it smaller, or raise max.message.bytes of the topic of the state`)
   }
 
-  #addCell(id: string): Cell {
-    const cell: Cell = { id, value: undefined, dueMs: null, codec: undefined }
+  #addCell(id: string, stored: Change | undefined): Cell {
+    const cell: Cell = { id, value: undefined, dueMs: null, storedDueMs: stored?.bytes ? stored.dueMs : undefined, codec: undefined }
     this.#cells.set(id, cell)
     this.memoryBytes += ENTRY_BYTES + id.length
     return cell
@@ -114,9 +116,9 @@ export class Entries {
       const { id, dueMs, value, codec } = cell
       const bytes = value === undefined ? null : this.#checked(id, (codec as EntryCodec<unknown>).encode(value))
       cell.codec = undefined
-      const stored = this.#changes.get(id) ?? this.#recent.get(id)
-      if (bytes !== null && stored?.bytes && stored.dueMs === dueMs) this.#file.update(id, bytes)
+      if (bytes !== null && cell.storedDueMs === dueMs) this.#file.update(id, bytes)
       else this.#file.put(id, dueMs, bytes)
+      cell.storedDueMs = bytes === null ? undefined : dueMs
       this.#changes.set(id, { id, dueMs, bytes })
     }
   }

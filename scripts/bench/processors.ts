@@ -10,7 +10,8 @@ import { countOf, flagsOf } from '../flags.ts'
 import { inDirectory, reportGoal, timed, withNode } from './harness.ts'
 
 const Keys = topic('keys', { key: 'string', value: 'string' })
-const SAMPLE = 100_000
+/** As many records come before each sample, so that it includes the writes that the state file defers. */
+const SAMPLE = 500_000
 
 if (process.send === undefined) await inDirectory((directory) => withNode((tm, { address }) => measure(tm, address, directory)))
 else await count(...(process.argv.slice(2) as [string, string]))
@@ -28,7 +29,7 @@ async function count(address: string, directory: string): Promise<void> {
 }
 
 async function measure(tm: Tidemark, address: string, directory: string): Promise<void> {
-  const keyCount = countOf('keys', flagsOf({ options: { keys: { type: 'string', default: '10000000' } } }).values.keys, 10 * SAMPLE)
+  const keyCount = countOf('keys', flagsOf({ options: { keys: { type: 'string', default: '10000000' } } }).values.keys, 1_000_000)
   await tm.admin.createTopic(Keys, { partitions: 1 })
   const send = async (from: number, to: number, keyAt: (at: number) => number): Promise<void> => {
     for (let start = from; start < to; start += 10_000) {
@@ -50,7 +51,9 @@ async function measure(tm: Tidemark, address: string, directory: string): Promis
     [keyCount / 10, keyCount],
   ] as const) {
     await processed(from, to, (at) => at)
-    costs.push((1000 * (await processed(0, SAMPLE, () => Math.floor(Math.random() * to)))) / SAMPLE)
+    const sample = () => processed(0, SAMPLE, () => Math.floor(Math.random() * to))
+    await sample()
+    costs.push((1000 * (await sample())) / SAMPLE)
   }
   const [small, large] = costs as [number, number]
   reportGoal(`a record for one of ${keyCount} keys takes ${large.toFixed(1)} µs, and ${small.toFixed(1)} µs at a tenth`, large <= 2 * small)
