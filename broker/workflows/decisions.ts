@@ -6,7 +6,7 @@ import type { JournalDraft } from '../journals/journal-draft.ts'
 import { invalidRequest } from '../limits/request-checks.ts'
 import type { Run } from './run.ts'
 
-/** A run is a suspect after this many expiries without progress, and fails after `EXPIRIES_MAX` if it ran alone at the last one. */
+/** A run is a suspect after this many expiries without progress. Further ones count only if it ran alone, and it fails at `EXPIRIES_MAX`. */
 export const SUSPECT_EXPIRIES = 2
 const EXPIRIES_MAX = 5
 
@@ -76,11 +76,19 @@ export function setLease({ key, version, expiries }: Run, draft: JournalDraft, f
 
 /** `isExcused` is true if the worker may have been unable to reach the cluster. */
 export function expireLease(run: Run, draft: JournalDraft, isExcused: boolean): void {
-  const expiries = run.expiries + Number(!isExcused)
-  if (isExcused || run.lease?.isAlone !== true || expiries < EXPIRIES_MAX) return setLease(run, draft, { expiries })
-  const step = run.lease.runningSteps[0] ?? ''
+  const counts = !isExcused && (run.expiries < SUSPECT_EXPIRIES || run.lease?.isAlone === true)
+  const expiries = run.expiries + Number(counts)
+  if (!counts || expiries < EXPIRIES_MAX) return setLease(run, draft, { expiries })
+  const step = run.lease?.runningSteps[0] ?? ''
   const error = failureOf(`its lease has expired ${expiries} times without progress, so it may be crashing its workers`, { step })
   draft.append([entryOf('ended', endOf('failed', { error, isKept: true, isHalted: true }))])
+}
+
+/** A worker has lost the lease of a suspect, but has neither crashed nor blocked. The network or the cluster was slow, so the count restarts. */
+export function acquit(run: Run, draft: JournalDraft): void {
+  if (!run.exists || run.ended !== undefined || run.expiries <= SUSPECT_EXPIRIES) return
+  const { token: lease = 0, leaseMs = 0, sequence = 0, isAlone = false } = run.lease ?? {}
+  setLease(run, draft, { lease, leaseMs, sequence, isAlone, isSuspended: run.isSuspended, expiries: SUSPECT_EXPIRIES })
 }
 
 /** Returns whether the run is or will be cancelled. A failure at or after the position `length` is left as it is. */

@@ -205,6 +205,14 @@ class WorkflowWorker implements QueueSession {
     this.#track(calls.append(request, {}).catch(() => {}))
   }
 
+  /** Tells the node that a suspect has not harmed this worker, although its lease is lost. An outage must not make it fail. */
+  #acquit({ id, token: lease }: HeldRun): void {
+    const { leaseMs } = this.#settings
+    if (this.#blocks.recentBlockMs(leaseMs) >= leaseMs / 2) return
+    const limits = { signal: this.#stopped.signal, timeoutMs: Number.POSITIVE_INFINITY }
+    this.#parts.messages.calls.append({ id, lease, sequence: 1, action: { $case: 'release', value: true } }, limits).catch(() => {})
+  }
+
   async #continue(held: HeldRun): Promise<void> {
     const { id } = held
     this.#active.set(held, undefined)
@@ -218,6 +226,7 @@ class WorkflowWorker implements QueueSession {
       if (FATAL_CODES.includes(error.code)) this.#fail(error)
       // The lease has ended if a response to the last request was lost.
       else if (!held.isEnding || error.code !== 'INVALID_RECORD_STATE') this.#report(error, id)
+      if (held.leased.isSuspect && error.code === 'INVALID_RECORD_STATE') this.#acquit(held)
     }
     this.#active.delete(held)
     this.#dispatch()

@@ -1563,7 +1563,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.RunAppend.seen": "The number of records that the worker has read.",
  "tidemark.v1.RunAppend.transaction": "If set, the entries are appended when this transaction commits.",
  "tidemark.v1.RunAppend.suspend": "Suspends the run, unless it has records that the worker has not read.",
- "tidemark.v1.RunAppend.release": "Returns the run to the other workers.",
+ "tidemark.v1.RunAppend.release": "Returns the run to the other workers. After the lease has expired, it shows that the run has not crashed its worker.",
  "tidemark.v1.RunAppend.alone": "The worker is about to run a suspect alone.",
  "tidemark.v1.RunAppend.end": "Ends the run, unless it was cancelled meanwhile.",
  "tidemark.v1.RunAppend.continue": "Continues the run with a new journal, unless it was cancelled meanwhile.",

@@ -20,7 +20,7 @@ import { describePermissions } from '../../queues/operations/job-status.ts'
 import type { Sent } from '../../records/method.ts'
 import { LONG_POLL_GRACE_MS } from '../../records/router.ts'
 import { append, checkAppend, checkRoom, leaseOf } from '../appends.ts'
-import { SUSPECT_EXPIRIES, setLease } from '../decisions.ts'
+import { acquit, SUSPECT_EXPIRIES, setLease } from '../decisions.ts'
 import type { Run } from '../run.ts'
 import { hasStagedStep, openTransaction, stage } from '../staging.ts'
 import type { RunShard } from '../workflows.ts'
@@ -163,6 +163,10 @@ async function appendOne(call: WorkflowCall, request: RunAppend): Promise<Partia
     while (before?.events.some(({ position }) => !carried.has(position))) await readEvents(call, shard, before, carried)
   const appended = store.change(shard, key, (run, draft) => {
     if (hasStagedStep(run) && run.staged?.get(transaction?.producerId ?? -1)?.lease !== token) throw openTransaction()
+    if (action?.$case === 'release' && entries.length === 0 && run.lease?.token !== token) {
+      acquit(run, draft)
+      return () => ({ isReleased: true })
+    }
     const lease = leaseOf(run, request, name)
     workflows.extend(lease)
     lease.runningSteps = runningStepsOf(request)

@@ -139,7 +139,9 @@ class Drain {
       SHIPPED_TOPIC,
       (one): Happened => ({ op: 'run', type: 'announced', run: String(one.key), result: valueOf(one) }),
     )
-    return [...(await Promise.all(results)), ...records]
+    const failed = await withRetries(() => Array.fromAsync(flow.list({ state: 'failed' })), this.#patienceMs)
+    const errors = failed.map(({ id, reason }): Happened => ({ op: 'error', error: 'JOB_FAILED', why: `run ${id}: ${reason}` }))
+    return [...(await Promise.all(results)), ...records, ...errors]
   }
 
   async table(): Promise<Happened[]> {

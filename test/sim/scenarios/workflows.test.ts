@@ -4,6 +4,7 @@ import type { OutputItem } from '../../../client/index.ts'
 import { JOB_OUTPUT_TOPIC, RUNS_TOPIC } from '../../../protocol/naming/internal-topics.ts'
 import type { AnyRun } from '../../integration/workflows/support.ts'
 import { openQueue } from '../pipelines/jobs/outcome.ts'
+import type { CallMessage } from '../network.ts'
 import { PARTS } from './job-fixture.ts'
 import { DAY_MS, withRuns } from './run-fixture.ts'
 
@@ -63,6 +64,42 @@ it('stops a run that crashes its workers, and not the runs beside it', () =>
     await expect(s.cluster.run(runs.flow.result('poison'))).rejects.toThrow('it may be crashing its workers')
     await s.advance(3000)
     expect([await runs.state('a'), await runs.state('b')]).toEqual(['completed', 'completed'])
+  }))
+
+it.each([
+  ['the responses with its leases are late', ({ path, isAnswer }: CallMessage) => path.endsWith('/LeaseRuns') && isAnswer, 0],
+  ['the responses to its appends are late', ({ path, isAnswer }: CallMessage) => path.endsWith('/AppendToRuns') && isAnswer, 20],
+  ['its appends are late', ({ path, isAnswer }: CallMessage) => path.endsWith('/AppendToRuns') && !isAnswer, 20],
+])('does not stop a run after one crash, although many leases have expired because %s', (_, isLate, gapMs) =>
+  withRuns(async (s, runs) => {
+    let isStuck = false
+    const stuck = runs.work((_input, run) => run.step('work', () => new Promise(() => (isStuck = true))))
+    await s.advance(1000)
+    void runs.flow.start('a', { id: 'a' })
+    for (let round = 0; round < 12; round++) {
+      const held = s.cluster.network.hold(isLate)
+      await s.advance(6000)
+      held.release()
+      if (gapMs > 0) await s.advance(round % 2 === 0 ? 1 : gapMs)
+    }
+    await s.advance(1000)
+    expect([isStuck, await runs.state('a')]).toEqual([true, 'running'])
+    stuck.kill()
+    runs.work((_input, run) => run.step('work', () => 'done'))
+    expect(await s.cluster.run(runs.flow.result('a'))).toBe('done')
+  }),
+)
+
+it('stops a run that blocks its worker for longer than the lease', () =>
+  withRuns(async (s, runs) => {
+    const block = (): Promise<never> => {
+      worker.pause()
+      s.cluster.time.after(5000, () => worker.resume())
+      return new Promise(() => {})
+    }
+    const worker = runs.work((_, run) => run.step('work', block))
+    await runs.start('a')
+    await expect(s.cluster.run(runs.flow.result('a'))).rejects.toThrow('it may be crashing its workers')
   }))
 
 it('records nothing of a worker that has lost its lease', () =>

@@ -232,7 +232,7 @@ export interface RunAppend {
     /** Suspends the run, unless it has records that the worker has not read. */
     { $case: "suspend"; value: boolean }
     | //
-    /** Returns the run to the other workers. */
+    /** Returns the run to the other workers. After the lease has expired, it shows that the run has not crashed its worker. */
     { $case: "release"; value: boolean }
     | //
     /** The worker is about to run a suspect alone. */
