@@ -6,6 +6,7 @@
  * - The leader is the node that leads the fewest of the new partitions.
  * - Each follower goes to a rack that has no replica of the partition yet, and within it to the node with the fewest replicas.
  * - Two replicas of a partition never share a machine.
+ * - The followers of a leader take turns at being its first, which succeeds it. One node would otherwise inherit all its partitions.
  * - Ties are broken round-robin, on a ring of nodes that alternates between racks.
  *
  * The nodes' leader counts therefore differ by at most one. Their replica counts differ by at most one without racks, and by at most two
@@ -56,6 +57,8 @@ interface Load {
   readonly ringIndex: number
   leaderCount: number
   replicaCount: number
+  /** For each node, the number of this leader's partitions whose first follower it is. */
+  readonly successors: Map<Load, number>
 }
 
 /**
@@ -72,6 +75,7 @@ export function placeReplicas(nodes: readonly PlacementNode[], partitionCount: n
       ringIndex,
       leaderCount: 0,
       replicaCount: 0,
+      successors: new Map(),
     }),
   )
   return Array.from({ length: partitionCount }, (_, partition) => placePartition(ring, replicas, start + partition))
@@ -95,7 +99,9 @@ function placePartition(ring: readonly Load[], replicas: number, start: number):
   }
   leader.leaderCount++
   for (const holder of holders) holder.replicaCount++
-  return holders.map(({ nodeId }) => nodeId)
+  const followers = holders.slice(1).sort((a, b) => (leader.successors.get(a) ?? 0) - (leader.successors.get(b) ?? 0))
+  for (const first of followers.slice(0, 1)) leader.successors.set(first, (leader.successors.get(first) ?? 0) + 1)
+  return [leader, ...followers].map(({ nodeId }) => nodeId)
 }
 
 function leastOf(nodes: readonly Load[], compare: (a: Load, b: Load) => number): Load {

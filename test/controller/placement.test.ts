@@ -35,6 +35,11 @@ describe('placeReplicas', () => {
     )
   })
 
+  it.each([0, 1, 2])('divides the partitions of a leader among its two successors, from start position %i', (start) => {
+    const successions = placeReplicas(nodesOf(['', '', '']), 12, 3, start).map(([leader, first]) => `${leader} ${first}`)
+    expect([...Map.groupBy(successions, String).values()].map(({ length }) => length)).toEqual([2, 2, 2, 2, 2, 2])
+  })
+
   it('puts the replicas of a partition on as many racks as there are, and still spreads leaders within one', async () => {
     const racks = fc.array(fc.constantFrom('a', 'b', 'c', ''), { minLength: 1, maxLength: 10 })
     const cases = racks.chain((names) =>
