@@ -44,6 +44,9 @@ const CACHED_BYTES_MIN = 32 * 1024
 /** A run for which no slot becomes free within this time is released to other workers. */
 const START_TIMEOUT_MS = 100
 
+/** How long a run waits for the response that has suspended it, which its next lease can overtake. It then replays its journal. */
+const SUSPENSION_WAIT_MS = 100
+
 /** The interval at which leases are extended. It also bounds the delay of a cancellation. */
 const EXTEND_MS = 1000
 
@@ -88,6 +91,8 @@ class WorkflowWorker implements QueueSession {
   #queued: HeldRun[] = []
   readonly #suspects: HeldRun[] = []
   readonly #active = new Map<HeldRun, Execution | undefined>()
+  /** The ends of the active leases, by run. */
+  readonly #leaseEnds = new Map<string, Promise<void>>()
   /** The work that a stopping worker waits for. */
   readonly #pending = new Set<Promise<void>>()
   #startTimer: Timer | undefined
@@ -215,8 +220,11 @@ class WorkflowWorker implements QueueSession {
 
   async #continue(held: HeldRun): Promise<void> {
     const { id } = held
+    const [previous, ended] = [this.#leaseEnds.get(id), Promise.withResolvers<void>()]
+    this.#leaseEnds.set(id, ended.promise)
     this.#active.set(held, undefined)
     try {
+      if (previous !== undefined) await waitAtMost(this.#runtime.timers, SUSPENSION_WAIT_MS, previous)
       if (held.leased.isSuspect) await held.append({ action: { $case: 'alone', value: true } })
       const execution = await this.#executionOf(held)
       this.#active.set(held, execution)
@@ -228,6 +236,8 @@ class WorkflowWorker implements QueueSession {
       else if (!held.isEnding || error.code !== 'INVALID_RECORD_STATE') this.#report(error, id)
       if (held.leased.isSuspect && error.code === 'INVALID_RECORD_STATE') this.#acquit(held)
     }
+    if (this.#leaseEnds.get(id) === ended.promise) this.#leaseEnds.delete(id)
+    ended.resolve()
     this.#active.delete(held)
     this.#dispatch()
   }

@@ -102,6 +102,26 @@ it('stops a run that blocks its worker for longer than the lease', () =>
     await expect(s.cluster.run(runs.flow.result('a'))).rejects.toThrow('it may be crashing its workers')
   }))
 
+it('does not replay a run whose next lease overtakes the response to its suspension', () =>
+  withRuns(async (s, runs) => {
+    let calls = 0
+    runs.work(
+      (_, run) => {
+        calls++
+        return run.sleep('short', 10)
+      },
+      { concurrency: 2 },
+    )
+    await s.advance(1000)
+    const answers = s.cluster.network.hold(({ path, isAnswer }) => path.endsWith('/AppendToRuns') && isAnswer)
+    await runs.start('a')
+    await s.until('the run is suspended', () => answers.count > 0)
+    await s.advance(60)
+    answers.release()
+    await s.cluster.run(runs.flow.result('a'))
+    expect(calls).toBe(1)
+  }))
+
 it('records nothing of a worker that has lost its lease', () =>
   withRuns(async (s, runs) => {
     const appends = s.cluster.network.hold(({ path, isAnswer }) => path.endsWith('/AppendToRuns') && !isAnswer)
