@@ -34,6 +34,7 @@ const TS_PROTO_OPTIONS = [
 
 try {
   buf('generate', 'protocol/proto', '--template', JSON.stringify(template()), '--output', fresh)
+  convertLongsDirectly()
   writeDescriptors()
   const files = readTidemarkFiles()
   writeComments(files)
@@ -46,6 +47,12 @@ try {
 
 function buf(...args: readonly string[]): void {
   execFileSync(join(root, 'node_modules/.bin/buf'), args, { cwd: root, stdio: 'inherit' })
+}
+
+/** ts-proto converts each 64-bit field to a number by way of its digits, which takes a fifth of the time of decoding a small message. */
+function convertLongsDirectly(): void {
+  for (const [name, text] of generatedFiles(fresh))
+    writeFileSync(join(fresh, name), text.replace('globalThis.Number(int64.toString())', 'globalThis.Number(int64)'))
 }
 
 /** Writes the descriptors for server reflection. They are embedded in a module, so that no data file has to be located at run time. */

@@ -20,7 +20,8 @@ export const NONE: readonly never[] = Object.freeze([])
 const COPIED_MAX = 16
 
 export function appended<Item>(list: readonly Item[], item: Item): readonly Item[] {
-  if (list.length < COPIED_MAX) return list.concat([item])
+  if (list.length === 0) return [item]
+  if (list.length < COPIED_MAX) return list.toSpliced(list.length, 0, item)
   ;(list as Item[]).push(item)
   return list
 }

@@ -20,9 +20,13 @@ export class RunList {
 
   /** Keeps the order if the clock has gone back. */
   add(run: Run, timeMs: number): void {
-    const at = Math.max(this.#head, this.#times.findLastIndex((other) => other <= timeMs) + 1)
-    this.#runs.splice(at, 0, run)
-    this.#times.splice(at, 0, timeMs)
+    let at = this.#runs.length
+    for (; at > this.#head && (this.#times[at - 1] as number) > timeMs; at--) {
+      this.#runs[at] = this.#runs[at - 1] as Run
+      this.#times[at] = this.#times[at - 1] as number
+    }
+    this.#runs[at] = run
+    this.#times[at] = timeMs
   }
 
   first(): Run | undefined {

@@ -122,8 +122,10 @@ function sleeping(): Promise<void> {
       const fillMs = await timed(() => putToSleep(tm, count))
       const mib = Math.round((await heapKib(node)) / 1024)
       reportGoal(`${count} sleeping runs: ${mib} MiB, filled at ${Math.round((count * 1000) / fillMs)} runs/s`, mib <= STATE_BUDGET_MIB)
-      await settled()
-      const [full = 0] = await cpuPercent(node.pid)
+      // V8 compacts a heap once, within a minute after it has stopped growing.
+      await sleep(60_000)
+      let full = 0
+      for (let window = 0; window < 6; window++) full += ((await cpuPercent(node.pid))[0] as number) / 6
       reportGoal(`the node uses ${full.toFixed(1)} % of a core, and ${idle.toFixed(1)} % with 2000`, full < idle + 1)
     },
     [],
