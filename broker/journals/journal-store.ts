@@ -19,6 +19,7 @@ import type { Router, Target } from '../records/router.ts'
 import { CombiningLog } from './combining-log.ts'
 import { JournalDraft } from './journal-draft.ts'
 import { type Journal, journalKey, outcomeKey, type StoredRecord } from './journal.ts'
+import { RecentRecords } from './recent-records.ts'
 import { decodeStored, encodeStored } from './stored-records.ts'
 import { Waiters } from './waiters.ts'
 
@@ -50,6 +51,7 @@ export interface JournalKind<J extends Journal> {
 interface Opened {
   readonly partition: Partition
   readonly log: CombiningLog
+  readonly recent: RecentRecords
 }
 
 /** The maximum number of tombstones that a shard writes in one tick. */
@@ -82,7 +84,7 @@ export class JournalStore<J extends Journal> {
       openLog: (partition) => {
         const hasRoom = (): boolean => partition.log.unwrittenBytes <= partition.budget.maxBytes
         const log = new CombiningLog(new PartitionShardLog(partition, runtime, time), () => partition.log.logEndOffset, hasRoom)
-        this.#opened.set(partition.partition, { partition, log })
+        this.#opened.set(partition.partition, { partition, log, recent: new RecentRecords() })
         this.waiters.wakeAll()
         return log
       },
@@ -153,13 +155,15 @@ export class JournalStore<J extends Journal> {
   /** Like `Shard.change`. `decide` fills the draft, and returns a function that builds the response after the records are applied. */
   change<Result>(shard: JournalShard<J>, key: string, decide: (journal: J, draft: JournalDraft) => () => Result): Promise<Result> {
     return shard.change(key, (journal) => {
-      const draft = new JournalDraft(journal, this.#openedFor(shard).log.endOffset, this.nowMs())
+      const { log, recent } = this.#openedFor(shard)
+      const draft = new JournalDraft(journal, log.endOffset, this.nowMs())
       const respond = decide(journal, draft)
       const { records } = draft
       return {
         records,
         respond: () => {
           if (records.length > 0) {
+            for (const stored of records) if (stored.kind === 'record' && stored.value !== null) recent.add(stored.offset, stored.value)
             this.#kind.written(shard, journal, records)
             this.waiters.wake(key)
             if (journal.outcomePosition !== undefined || !journal.exists) this.waiters.wake(outcomeKey(key))
@@ -205,17 +209,26 @@ export class JournalStore<J extends Journal> {
 
   /** Reads committed records, by offset. It omits those that exceed `maxBytes`, but not the first. */
   async read(shard: JournalShard<J>, offsets: Iterable<number>, maxBytes: number): Promise<Map<number, JournalRecord>> {
-    const reader = new RecordReader(this.#openedFor(shard).partition, this.#broker.readMemory)
+    const { partition, recent } = this.#openedFor(shard)
+    const found = new Map<number, JournalRecord>()
+    const missing = new Set<number>()
+    for (const offset of offsets) {
+      const record = recent.get(offset)
+      if (record === undefined) missing.add(offset)
+      else found.set(offset, record)
+    }
+    shard.checkActive()
+    if (missing.size === 0) return found
+    const reader = new RecordReader(partition, this.#broker.readMemory)
     try {
       const { records } = await reader.at(
-        [...new Set(offsets)].sort((a, b) => a - b),
+        [...missing].sort((a, b) => a - b),
         maxBytes,
         true,
       )
       shard.checkActive()
-      return new Map(
-        records.values().flatMap(({ offset, value }) => (value === null ? [] : [[offset, JournalRecord.decode(value)] as const])),
-      )
+      for (const { offset, value } of records.values()) if (value !== null) found.set(offset, JournalRecord.decode(value))
+      return found
     } finally {
       reader.close()
     }

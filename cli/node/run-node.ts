@@ -10,6 +10,7 @@ import type { Log } from '../../runtime/runtime.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
 import { tuneBufferAccounting } from './external-memory.ts'
 import { limitGarbage } from './garbage-limit.ts'
+import { disablePretenuring } from './pretenuring.ts'
 import { onInterrupt, type QuiesceStep, reportStage } from '../terminal/interrupts.ts'
 import { retainTickObject } from './next-tick.ts'
 
@@ -57,7 +58,10 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
   // The package is more than twice as fast. It is optional, because it has no build for some platforms.
   useNativeCrc32c((await import('@node-rs/crc32').catch(() => undefined))?.crc32c)
   // Tune V8's garbage collection after a short delay, so that it does not slow down the first requests.
-  const tuning = setTimeout(() => tuneBufferAccounting(config.machine.nodeCount), TUNED_AFTER_MS)
+  const tuning = setTimeout(() => {
+    tuneBufferAccounting(config.machine.nodeCount)
+    disablePretenuring()
+  }, TUNED_AFTER_MS)
   const garbageLimit = limitGarbage(runtime.timers)
   const reason = await Promise.race([stopping.promise, node.failed])
   if (reason !== 'signal') {

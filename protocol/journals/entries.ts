@@ -64,9 +64,18 @@ export function checkChunkText(json: string, owner: string): void {
     throw new TidemarkError('INVALID_REQUEST', `${owner}: a chunk must be JSON without line breaks`, { outcome: 'failed' })
 }
 
+/** The shards of recent journals. Hashing an id takes a tenth of the time of writing a chunk. */
+const RECENT = new Map<string, { readonly topic: string; readonly shardCount: number; readonly shard: number }>()
+const RECENT_MAX = 10_000
+
 /** `id` is the id of a run, or the result of `outputIdOf`. */
 export function shardOfJournal(topic: string, id: string, shardCount: number): number {
-  return partitionForKey('murmur3', Buffer.from(`${topic}/${id}`), shardCount)
+  const recent = RECENT.get(id)
+  if (recent?.topic === topic && recent.shardCount === shardCount) return recent.shard
+  const shard = partitionForKey('murmur3', Buffer.from(`${topic}/${id}`), shardCount)
+  if (RECENT.size >= RECENT_MAX) RECENT.clear()
+  if (id.length <= 256) RECENT.set(id, { topic, shardCount, shard })
+  return shard
 }
 
 /** Identifies a job's output within its topic. `job` is `PARTITION-OFFSET`. */

@@ -20,12 +20,15 @@ function runWith(name: string, code: string): Promise<{ stdout: string; stderr: 
   return promisify(execFile)(process.execPath, ['--input-type=module', '-e', `import * as subject from '${url.href}'\n${code}`])
 }
 
-it('V8 accepts the flags for buffer accounting', async () => {
+it.each([
+  ['external-memory', 'tuneBufferAccounting(1)'],
+  ['pretenuring', 'disablePretenuring()'],
+])('V8 accepts the flags of %s', async (name, call) => {
   // V8 reports an unknown flag on stderr, and the tag includes a hash of the flags.
   const code = `const before = v8.cachedDataVersionTag()
-    subject.tuneBufferAccounting(1)
+    subject.${call}
     process.stdout.write(String(v8.cachedDataVersionTag() !== before))`
-  expect(await runWith('external-memory', code)).toEqual({ stdout: 'true', stderr: '' })
+  expect(await runWith(name, code)).toEqual({ stdout: 'true', stderr: '' })
 })
 
 it('V8 collects garbage on request', async () => {
