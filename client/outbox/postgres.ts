@@ -99,10 +99,12 @@ class PostgresTable implements OutboxTable {
     const insert = `INSERT INTO ${this.name} (kind, topic, key, value, options)
       SELECT r->>0, r->>1, decode(r->>2, 'base64'), decode(r->>3, 'base64'), r->>4 FROM jsonb_array_elements(`
     const [given, order] = [JSON.stringify(lists), '::text::jsonb) WITH ORDINALITY AS given (r, n) ORDER BY n']
-    if (this.#exists) return void (await run(client, [insert, order], given))
-    // With two statements, a write that is not awaited would insert its row after a rollback.
-    await run(client, [block(`${this.#creation} ${insert}${literal(given)}${order};`)])
-    this.create().catch(() => {})
+    if (this.#exists) await run(client, [insert, order], given)
+    else {
+      // With two statements, a write that is not awaited would insert its row after a rollback.
+      await run(client, [block(`${this.#creation} ${insert}${literal(given)}${order};`)])
+      this.create().catch(() => {})
+    }
   }
 
   create(): Promise<void> {

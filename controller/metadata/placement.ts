@@ -6,7 +6,7 @@
  * - The leader is the node that leads the fewest of the new partitions.
  * - Each follower goes to a rack that has no replica of the partition yet, and within it to the node with the fewest replicas.
  * - Two replicas of a partition never share a machine.
- * - The followers of a leader take turns at being its first, which succeeds it. One node would otherwise inherit all its partitions.
+ * - The first follower succeeds the leader. Those in other racks take turns, or one node would inherit all partitions of a leader.
  * - Ties are broken round-robin, on a ring of nodes that alternates between racks.
  *
  * The nodes' leader counts therefore differ by at most one. Their replica counts differ by at most one without racks, and by at most two
@@ -99,8 +99,10 @@ function placePartition(ring: readonly Load[], replicas: number, start: number):
   }
   leader.leaderCount++
   for (const holder of holders) holder.replicaCount++
-  const followers = holders.slice(1).sort((a, b) => (leader.successors.get(a) ?? 0) - (leader.successors.get(b) ?? 0))
-  for (const first of followers.slice(0, 1)) leader.successors.set(first, (leader.successors.get(first) ?? 0) + 1)
+  const turnsOf = (node: Load): number => leader.successors.get(node) ?? 0
+  const isBeside = (node: Load): number => Number(node.rack === leader.rack)
+  const followers = holders.slice(1).sort((a, b) => isBeside(a) - isBeside(b) || turnsOf(a) - turnsOf(b))
+  for (const first of followers.slice(0, 1)) leader.successors.set(first, turnsOf(first) + 1)
   return [leader, ...followers].map(({ nodeId }) => nodeId)
 }
 

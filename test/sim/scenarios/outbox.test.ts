@@ -107,8 +107,8 @@ it('publishes in order while the leader stays slow, after the topic of the relay
     const db = new DatabaseSync(':memory:')
     const outbox = sqliteOutbox(db)
     await s.cluster.run(s.admin.createTopic('events', { partitions: 1 }))
-    const [{ leader }] = (await s.cluster.run(s.admin.describeTopic('events'))).partitions
-    s.node(leader).disk.slowness = 200
+    const { leader } = (await s.cluster.run(s.admin.describeTopic('events'))).partitions[0]!
+    s.node(leader!).disk.slowness = 200
     void outbox.relay(s.cluster.openClient().tm, OPTIONS)
     const written = Array.from({ length: 40 }, (_, at) => String(at))
     for (const value of written) {
