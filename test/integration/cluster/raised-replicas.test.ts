@@ -67,7 +67,8 @@ it('raises replicas under load without a stall, and the records then survive the
   await load.untilMore(50)
   const count = await load.stop()
   expect(await pagesOf(cluster, '/healthz')).not.toContain('TOO_FEW_REPLICAS')
-  expect(await admin.cluster.raiseReplicas()).toEqual([])
+  // The controller finishes each topic some time after its replicas are in sync.
+  await expect.poll(() => admin.cluster.raiseReplicas()).toEqual([])
   expect(await admin.cluster.raiseReplicas({ topics: ['scratch'] })).toEqual(['scratch'])
   await expect.poll(() => isrOf(cluster.tm, 'scratch')).toEqual([3])
 
