@@ -42,8 +42,9 @@ const STATEMENTS = {
   deleteUpdate: 'DELETE FROM updates WHERE id = ?',
   countUpdates: 'SELECT count(*) AS count FROM updates',
   endOfUpdates: 'SELECT max(id) AS id FROM (SELECT id FROM updates WHERE id > ? ORDER BY id LIMIT ?)',
-  applyUpdates: `UPDATE entries SET bytes = (SELECT bytes FROM updates WHERE id = entries.id)
-    WHERE id IN (SELECT id FROM updates WHERE id > ? AND id <= ?)`,
+  // Each update has an entry. This form visits only those, and is faster than UPDATE.
+  applyUpdates: `INSERT INTO entries SELECT id, NULL, bytes FROM updates WHERE id > ? AND id <= ?
+    ON CONFLICT DO UPDATE SET bytes = excluded.bytes`,
   deleteUpdates: 'DELETE FROM updates WHERE id > ? AND id <= ?',
   size: 'SELECT (page_count - freelist_count) * page_size AS size FROM pragma_page_count, pragma_freelist_count, pragma_page_size',
 }
