@@ -133,8 +133,7 @@ class Relay {
       } catch (caught) {
         const error = TidemarkError.from(caught)
         if (this.#signal.aborted) return
-        // The topic of the relays is created again.
-        if (!isPassing(error) && error.code !== 'UNKNOWN_TOPIC') throw error
+        if (!isPassing(error)) throw error
         const failures = (this.#failures ??= { count: 0, sinceMs: clock.monotonic() })
         if (clock.monotonic() - failures.sinceMs >= QUIET_MS) this.#warn('TIDEMARK_RETRYING', error.message)
         await sleep(backoffMs(++failures.count, random, error.retryAfterMs), timers, this.#signal).catch(() => {})
@@ -196,7 +195,8 @@ class Relay {
       await this.#commit(term, batch, rows)
     } catch (caught) {
       const error = TidemarkError.from(caught)
-      if (isPassing(error) || this.#signal.aborted) throw error
+      // An unknown topic may be that of a row.
+      if ((isPassing(error) && error.code !== 'UNKNOWN_TOPIC') || this.#signal.aborted) throw error
       if (rows.length === 1) this.#refusal = { row: rows[0] as Row, error }
       this.#limit = Math.ceil(rows.length / 2)
       return false
@@ -247,8 +247,7 @@ function checkOwner(isOwner: boolean, { assigned }: Term): void {
   if (!isOwner) throw notAssignedError(assigned)
 }
 
-/** Whether the error says nothing about the rows, and may be gone at the next attempt. */
+/** Whether the error may be gone at the next attempt. That includes an unknown topic, because that of the relays is created again. */
 function isPassing(error: TidemarkError): boolean {
-  if (error.code === 'UNKNOWN_TOPIC') return false
   return isWorthRestart(error) || error.code === 'CANCELLED' || error.code === 'STALLED'
 }
