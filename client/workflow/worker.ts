@@ -5,6 +5,7 @@ import { waitAtMost } from '../../protocol/retry.ts'
 import { checkName, checkValueSize, nameOfRun } from '../../protocol/workflows/runs.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { BlockDetector } from '../block-detector.ts'
+import type { CallLimits } from '../journals/journal-calls.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import type { Queue, QueueSession } from '../queue/queue.ts'
 import { Reject } from '../queue/reject.ts'
@@ -204,18 +205,20 @@ class WorkflowWorker implements QueueSession {
 
   /** If the request fails, the lease expires instead. */
   #release(held: HeldRun): void {
-    const { calls } = this.#parts.messages
-    const request = { id: held.id, lease: held.token, sequence: 1, action: { $case: 'release', value: true } } as const
     this.#polls.released(held.id)
-    this.#track(calls.append(request, {}).catch(() => {}))
+    this.#track(this.#sendRelease(held, {}))
+  }
+
+  /** Never rejects. */
+  #sendRelease({ id, token: lease }: HeldRun, limits: CallLimits): Promise<unknown> {
+    return this.#parts.messages.calls.append({ id, lease, sequence: 1, action: { $case: 'release', value: true } }, limits).catch(() => {})
   }
 
   /** Tells the node that a suspect has not harmed this worker, although its lease is lost. An outage must not make it fail. */
-  #acquit({ id, token: lease }: HeldRun): void {
+  #acquit(held: HeldRun): void {
     const { leaseMs } = this.#settings
     if (this.#blocks.recentBlockMs(leaseMs) >= leaseMs / 2) return
-    const limits = { signal: this.#stopped.signal, timeoutMs: Number.POSITIVE_INFINITY }
-    this.#parts.messages.calls.append({ id, lease, sequence: 1, action: { $case: 'release', value: true } }, limits).catch(() => {})
+    void this.#sendRelease(held, { signal: this.#stopped.signal, timeoutMs: Number.POSITIVE_INFINITY })
   }
 
   async #continue(held: HeldRun): Promise<void> {
