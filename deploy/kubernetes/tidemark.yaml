@@ -107,7 +107,7 @@ spec:
       containers:
         - name: tidemark
           # This image is not published. Build it and push it to your registry.
-          image: tidemark:0.4.0
+          image: tidemark:0.5.0
           # Pods 1 to 3 are controllers and brokers. Further pods are only brokers.
           command:
             - sh
