@@ -38,6 +38,7 @@ export const ANOMALIES = {
   'wrong-run': 'a schedule skips a run, or runs out of order or at a time that its cron expression does not match',
   'changed-outcome': 'the reported outcome of a job or a step changes',
   'wrong-outcome': 'the outcome of a job matches neither what a worker returned nor the result of its cancellation',
+  'wrong-state': 'the state of a processor differs from what its committed input gives',
   'stale-table': 'a table misses its own write, or does not converge to its topic',
   'unmarked-redelivery': 'an AMQP message is delivered again without the redelivered flag',
   'acl-bypass': 'a request that an ACL forbids succeeds',

@@ -10,6 +10,7 @@ import type { Ended, StartedProcess } from '../support/started-process.ts'
 import { type Authentication, grantAccess } from './authentication.ts'
 import { ChaosClient } from './chaos-client.ts'
 import { type ClientSettings, sleep } from './client-process.ts'
+import { createLedger } from './features/ledger-client.ts'
 import { archiveSettings, STORE } from './features/store.ts'
 import { createFeatures } from './features/topics.ts'
 import { HistoryFile, type KafkaLibrary } from './history.ts'
@@ -178,6 +179,7 @@ export class World {
     const admin = await connect(cluster.addresses, { clientId: 'nemesis', requestTimeout: '5s', ...(auth && { auth: auth.admin }) })
     const tokenOf = auth && (await grantAccess(admin))
     await createTopics(admin, crowd)
+    if (store !== undefined) createLedger(histories)
     const groups = [...GROUPS, ...(crowd.kafka > 0 ? crowd.libraries : [])]
     const shared = { addresses: cluster.addresses, topic: TOPIC, groups, history: histories, recordsPerSecond: crowd.recordsPerSecond }
     const clients = await Promise.all(

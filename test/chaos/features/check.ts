@@ -5,6 +5,7 @@ import type { Entry } from '../history.ts'
 import { checkAmqp } from './check-amqp.ts'
 import { checkArchive } from './check-archive.ts'
 import { checkDelays, checkSchedule } from './check-delays.ts'
+import { checkLedger } from './check-ledger.ts'
 import { checkResults } from './check-results.ts'
 import { checkRoutes } from './check-routes.ts'
 import { checkRuns } from './check-runs.ts'
@@ -19,6 +20,7 @@ const CHECKS: Readonly<Record<Workload, (history: readonly Entry[]) => WorkloadR
   schedule: checkSchedule,
   results: checkResults,
   workflows: checkRuns,
+  ledger: checkLedger,
   table: checkTable,
   acl: checkAcl,
   amqp: checkAmqp,

@@ -8,6 +8,7 @@ import { consumeAmqp, publishAmqp } from './amqp-client.ts'
 import { readArchive, writeTiered } from './archive-client.ts'
 import { sendDelayed, watchDelayed, watchSchedule } from './delay-client.ts'
 import { historyNameOf, type Workload } from './history.ts'
+import { countLedger, relayLedger, writeLedger } from './ledger-client.ts'
 import { pollOutcomes, solveJobs, submitJobs } from './result-client.ts'
 import { executeRuns, startRuns } from './run-client.ts'
 import { followTable, writeTable } from './table-client.ts'
@@ -20,6 +21,7 @@ const WRITER: Workloads = {
   delays: [sendDelayed],
   results: [submitJobs, solveJobs],
   workflows: [startRuns, executeRuns],
+  ledger: [writeLedger, relayLedger, countLedger],
   table: [writeTable],
   amqp: [publishAmqp, consumeAmqp],
 }
@@ -29,6 +31,7 @@ const READER: Workloads = {
   schedule: [watchSchedule],
   results: [solveJobs, pollOutcomes],
   workflows: [executeRuns],
+  ledger: [relayLedger, countLedger],
   table: [followTable],
   acl: [requestForbidden],
   amqp: [consumeAmqp],

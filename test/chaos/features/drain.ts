@@ -1,15 +1,18 @@
 /** Ends the workloads of `--all-features`: stops the writer, waits for the cluster to finish its work, and does the final reads. */
-import type { Message } from '../../../client/index.ts'
+import { type Message, sqliteOutbox } from '../../../client/index.ts'
 import { HistoryFile, type Happened, type Seen } from '../history.ts'
 import { until, withRetries, type World } from '../world.ts'
 import { historyNameOf, type RouteCopy, type RouteInput, type Workload } from './history.ts'
+import { openLedger } from './ledger-client.ts'
 import { outcomeOf } from './result-client.ts'
 import { flowOf } from './run-client.ts'
 import {
   AMQP_QUEUE,
+  COUNTED_TOPIC,
   DELAYED_TOPIC,
   JOBS_QUEUE,
   JOBS_TOPIC,
+  LEDGER_TOPIC,
   ROUTES,
   SCHEDULE,
   SCHEDULE_TOPIC,
@@ -35,6 +38,7 @@ export async function finishFeatures(world: World, sourcesEnded: Promise<unknown
     recordFinal(world, 'schedule', () => drain.schedule()),
     recordFinal(world, 'results', () => drain.results()),
     recordFinal(world, 'workflows', () => drain.runs()),
+    recordFinal(world, 'ledger', () => drain.ledger()),
     recordFinal(world, 'table', () => drain.table()),
     recordFinal(world, 'amqp', () => drain.amqp()),
   ])
@@ -142,6 +146,22 @@ class Drain {
     const failed = await withRetries(() => Array.fromAsync(flow.list({ state: 'failed' })), this.#patienceMs)
     const errors = failed.map(({ id, reason }): Happened => ({ op: 'error', error: 'JOB_FAILED', why: `run ${id}: ${reason}` }))
     return [...(await Promise.all(results)), ...records, ...errors]
+  }
+
+  async ledger(): Promise<Happened[]> {
+    using db = openLedger(this.#world.histories)
+    const accounts = new Map(Array.from(db.prepare('SELECT * FROM accounts').all(), ({ key, entries }) => [String(key), Number(entries)]))
+    const read = (topic: string) => this.#read(topic, (one) => ({ key: String(one.key), value: JSON.parse(valueOf(one)) }))
+    await this.#waitUntil('the outbox is empty', async () => (await sqliteOutbox(db).status()).waiting === 0)
+    await this.#waitUntilStable(LEDGER_TOPIC)
+    const published = await read(LEDGER_TOPIC)
+    await this.#waitUntil('the processor has caught up', async () => (await read(COUNTED_TOPIC)).length >= published.length)
+    await this.#waitUntilStable(COUNTED_TOPIC)
+    const counted = await read(COUNTED_TOPIC)
+    return Array.from(new Set([...accounts.keys(), ...published.map(({ key }) => key)]), (key) => {
+      const valuesOf = (records: typeof counted) => records.filter((one) => one.key === key).map(({ value }) => value)
+      return { op: 'ledger', key, entries: accounts.get(key) ?? 0, published: valuesOf(published), counted: valuesOf(counted) }
+    })
   }
 
   async table(): Promise<Happened[]> {

@@ -4,7 +4,7 @@
  */
 import type { At, Entry } from '../history.ts'
 
-export const WORKLOADS = ['archive', 'routes', 'delays', 'schedule', 'results', 'workflows', 'table', 'acl', 'amqp'] as const
+export const WORKLOADS = ['archive', 'routes', 'delays', 'schedule', 'results', 'workflows', 'ledger', 'table', 'acl', 'amqp'] as const
 export type Workload = (typeof WORKLOADS)[number]
 
 /** A committed record of a route's source. `origin` has the format of the `tidemark-route-origin` header. */
@@ -35,6 +35,14 @@ export type FeatureEvent =
   | { readonly op: 'outcome'; readonly at: At; readonly state: string; readonly result: string }
   /** A workflow run was started, has passed the result of its first step to the second, or was found by the final read with this result. */
   | { readonly op: 'run'; readonly type: 'started' | 'replayed' | 'completed' | 'announced'; readonly run: string; readonly result: string }
+  /** The final state of a key: its committed entries in the database, their records, and the processor's record for each. */
+  | {
+      readonly op: 'ledger'
+      readonly key: string
+      readonly entries: number
+      readonly published: readonly number[]
+      readonly counted: readonly (readonly [entry: number, count: number])[]
+    }
   /** A table write starts. A null value deletes the key. The writes of one key are sequential. */
   | { readonly op: 'table-write'; readonly type: 'invoke'; readonly key: string; readonly value: string | null }
   /** The write has resolved, and `get` then returned `read`. */

@@ -9,7 +9,9 @@ import { LATEST_TOPIC, PASSING_PREFIX, RECENT_TOPIC } from '../topics.ts'
 import { until, withRetries, type World } from '../world.ts'
 import { recordFinal } from './drain.ts'
 import { archiveSettings } from './store.ts'
-import { TABLE_TOPIC } from './topics.ts'
+import { LEDGER_TOPIC, TABLE_TOPIC } from './topics.ts'
+
+const COMPACTED_TOPICS = new Set([LATEST_TOPIC, TABLE_TOPIC, `${LEDGER_TOPIC}.state`])
 
 /** The archived end offset of each partition, by topic. */
 type Ends = ReadonlyMap<string, readonly bigint[]>
@@ -109,13 +111,14 @@ async function digestOf(tm: Tidemark, topic: string, ends: readonly bigint[]): P
     own.hash.update(text)
     own.records++
   }
-  const latest = topic === LATEST_TOPIC || topic === TABLE_TOPIC ? new Map<string, readonly [number, string]>() : undefined
+  const latest = COMPACTED_TOPICS.has(topic) ? new Map<string, readonly [number, string]>() : undefined
   for await (const message of tm.consumer(topic, { start: 'earliest', end: 'now' })) {
     const { partition, offset, key, value } = message
     if (offset >= (ends[partition] ?? 0n)) continue
-    latest?.delete(String(key))
+    const id = `${partition} ${key?.toString('hex')}`
+    latest?.delete(id)
     if (latest === undefined) add(partition, JSON.stringify(message))
-    else if (value !== null) latest.set(String(key), [partition, JSON.stringify(message)])
+    else if (value !== null) latest.set(id, [partition, JSON.stringify(message)])
   }
   for (const [partition, text] of latest?.values() ?? []) add(partition, text)
   return {

@@ -68,6 +68,10 @@ const job = (...parts: readonly (Happened | Happened[])[]): (() => Writing) =>
 const run = (...parts: readonly (readonly ['replayed' | 'completed' | 'announced', string])[]): (() => Writing) =>
   historyOf('workflows', ...[['started', ''] as const, ...parts].map(([type, result]): Happened => ({ op: 'run', type, run: 'r', result })))
 
+/** A key with two committed entries. */
+const ledger = (published: readonly number[], inputs = [1, 2], counts = [1, 2, 3]): (() => Writing) =>
+  historyOf('ledger', { op: 'ledger', key: 'k', entries: 2, published, counted: inputs.map((one, at) => [one, counts[at] as number]) })
+
 const write = (value: string | null, read = value): Happened[] => [
   { op: 'table-write', type: 'invoke', key: 'k', value },
   { op: 'table-write', type: 'ok', key: 'k', read },
@@ -107,6 +111,7 @@ export const VALID_FEATURES: Readonly<Record<string, () => Writing>> = {
   'the result of either worker': job(cancel('0@0', false), outcome('completed', 'y'), outcome('completed', 'y')),
   'a cancelled job': job(cancel('0@0'), outcome('cancelled')),
   'a run that is replayed': run(['replayed', 'x'], ['replayed', 'x'], ['completed', 'x'], ['announced', 'x']),
+  'entries that are published and counted': ledger([1, 2]),
   'a table that has converged': historyOf('table', write('a'), write(null), write('b'), contents('log', 'b'), contents('table', 'b')),
   'a table write that takes effect late': historyOf('table', write('a').slice(0, 1), write('b'), contents('log', 'a')),
   'an AMQP message that is dead-lettered twice': amqp([consumed('reject'), consumed('reject', true)], undefined, ['c:2', 'c:2']),
@@ -123,22 +128,27 @@ export const ANOMALOUS_FEATURES = {
   'lost-copy': [route(A)],
   'wrong-copy': [route(A, ['t/0/2', 'b', 0], C), route(A, ['t/0/3', 'changed', 0])],
   'reordered-copy': [route(C, A)],
+  'wrong-state': [ledger([1, 2], [1, 2], [1, 1])],
   duplicate: [
+    ledger([1, 2, 2]),
+    ledger([1, 2], [1, 1, 2]),
     run(['completed', 'x'], ['announced', 'x'], ['announced', 'x']),
     amqp([consumed('ack')], ['c:1', 'c:2', 'c:2']),
     route(A, C, C),
     delays(final('a', 'b', 'b')),
     historyOf('schedule', final('2000', '2000')),
   ],
-  'aborted-read': [route(A, ['t/0/1', 'aborted', 0], C), delays(cancel('a', true), final('a', 'b'))],
+  'aborted-read': [ledger([1, 0, 2]), route(A, ['t/0/1', 'aborted', 0], C), delays(cancel('a', true), final('a', 'b'))],
   'lost-write': [
+    ledger([2]),
+    ledger([1, 2], [1]),
     run(['completed', 'x']),
     amqp([consumed('ack')], ['c:1']),
     delays(final('a')),
     delays(cancel('b', false), final('a')),
     historyOf('schedule', arrival('4000', 4000), final('2000')),
   ],
-  'int-nonmonotonic-send': [amqp([consumed('ack')], ['c:2', 'c:1']), delays(final('b', 'a'))],
+  'int-nonmonotonic-send': [ledger([2, 1]), amqp([consumed('ack')], ['c:2', 'c:1']), delays(final('b', 'a'))],
   'early-delivery': [delays(arrival('a', 999), final('a', 'b')), historyOf('schedule', arrival('2000', 1999), final('2000'))],
   'wrong-run': [
     historyOf('schedule', arrival('2000', 2100), final('2000', '6000')),

@@ -18,6 +18,10 @@ export const JOBS_QUEUE = { group: 'solvers', results: 'string' } as const
 /** Each workflow run writes one record to it. */
 export const SHIPPED_TOPIC = 'chaos-shipped'
 
+/** An outbox publishes to the first topic, and a processor, whose group has the same name, writes to the second. */
+export const LEDGER_TOPIC = 'chaos-ledger'
+export const COUNTED_TOPIC = 'chaos-counted'
+
 /** The name of a durable AMQP queue, of its topic, and of the exchange that routes to it. */
 export const AMQP_QUEUE = 'chaos-amqp'
 
@@ -39,6 +43,8 @@ const TOPICS: readonly (readonly [name: string, partitions: number, configs: Rea
   [SCHEDULE_TOPIC, 1, {}],
   [JOBS_TOPIC, 2, {}],
   [SHIPPED_TOPIC, 2, {}],
+  [LEDGER_TOPIC, 2, {}],
+  [COUNTED_TOPIC, 2, {}],
   [AMQP_QUEUE, 1, { 'retention.hold.unfinished': 'true', 'jobs.lease.expiry': 'count' }],
   [
     TABLE_TOPIC,
