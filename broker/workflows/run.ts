@@ -209,7 +209,6 @@ export class Run extends Journal {
     this.ended = { state: state as RunState, position, retryStep, isUndone, isKept, isHalted }
     this.lease = undefined
     if (!isHalted) this.waits = NONE
-    if (!this.canRetry) this.events = NONE
   }
 
   #removeWait(name: string): void {

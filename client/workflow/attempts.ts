@@ -81,10 +81,11 @@ export class Attempts {
     return this.running.size === 0 && this.#ended.length === 0
   }
 
-  /** The same for a run that is started again with the same id, as after a restore. */
+  /** It differs for a later run with the same id. */
   digest(name: string): string {
     const { calls, runId, steps } = this.#parts
-    return createHash('sha256').update([calls.workflow, runId, steps.replay.start.generation, name].join('\0')).digest('hex')
+    const { startedMs, generation } = steps.replay.start
+    return createHash('sha256').update([calls.workflow, runId, startedMs, generation, name].join('\0')).digest('hex')
   }
 
   start(operation: Operation): void {

@@ -53,6 +53,9 @@ const UNDO_GRACE_MS = 5000
 /** Errors that show a bug rather than a decision. Undoing every run that meets a faulty deployment could not be reversed. */
 const BUGS = ['TypeError', 'ReferenceError', 'RangeError', 'SyntaxError']
 
+/** `fetch` reports a network failure as a `TypeError`. */
+const FETCH_FAILURE = /^(?:fetch failed|terminated)\b/
+
 export class Execution {
   readonly replay: Replay
   /** Called when the function does something while the run is suspended, which happens if it has awaited other things than steps. */
@@ -136,7 +139,7 @@ export class Execution {
     held.signal.throwIfAborted()
     if (this.replay.position < held.length)
       for await (const record of held.records(this.replay.position)) this.replay.read(record, held.token)
-    if (steps.isUndoing) this.#attempts.abort(new TidemarkError('JOB_CANCELLED', `${steps.runName} was cancelled`), isForward)
+    if (steps.isUndoing) this.#attempts.abort(new TidemarkError('JOB_CANCELLED', `${steps.runName} was cancelled`), isInterruptible)
     this.#attempts.record(
       (operation) => operation.plan.kind === 'undo' || !this.#isFailing,
       (error) => this.#worker.isStopping() && isInterruption(error, undefined),
@@ -164,7 +167,7 @@ export class Execution {
       const { operation, outcome } = next
       const { name, plan } = operation
       if (plan.kind !== 'undo') {
-        if (this.#result === undefined) this.#unhandled = []
+        if (this.#result === undefined && this.#steps.fault === undefined) this.#unhandled = []
         if (outcome.error !== undefined) this.#unhandled.push(name)
       }
       if (outcome.error !== undefined) {
@@ -196,8 +199,7 @@ export class Execution {
       finish({
         finish: async () => end(endOf('completed', { result: await messages.result.encode(value, `the result of ${steps.runName}`) })),
       })
-    const threw = (error: unknown): void =>
-      isError(error) && BUGS.includes(error.name) ? steps.stop({ error, step: '' }) : finish({ error })
+    const threw = (error: unknown): void => void (this.#stopsAtBug(error) || finish({ error }))
     const continueAs = (next: () => Promise<RunStarted>): void =>
       finish({ finish: async () => ({ $case: 'continue', value: await next() }) })
     try {
@@ -207,6 +209,15 @@ export class Execution {
     } catch (error) {
       this.#stop({ error, step: '' })
     }
+  }
+
+  /** Stops the run if an error that the function has not handled shows a bug in it, or in one of its steps. */
+  #stopsAtBug(error: unknown): boolean {
+    if (isBug(error)) this.#steps.stop({ error, step: '' })
+    else if (error instanceof StepFailed && isBug(error.cause) && !FETCH_FAILURE.test(error.cause.message))
+      this.#steps.stop({ error, step: error.step, discardsOutcome: true })
+    else return false
+    return true
   }
 
   /** A schema that is unavailable is not the fault of the run, which another lease continues. */
@@ -296,7 +307,7 @@ export class Execution {
     const error = this.#unobserved.entries().find(([{ isObserved }]) => !isObserved)?.[1]
     try {
       if (error === undefined) return await finish()
-      this.#result = { error }
+      if (!this.#stopsAtBug(error)) this.#result = { error }
     } catch (caught) {
       this.#stop({ error: caught, step: '' })
     }
@@ -305,9 +316,9 @@ export class Execution {
   }
 
   #halt({ error, step, discardsOutcome }: Fault): Action {
-    this.#worker.report(error, this.#id, step || undefined)
-    const retryStep = discardsOutcome === true ? step : ''
-    return end(endOf('failed', { error: { ...recorded(error), step }, retryStep, isKept: true, isHalted: true }))
+    if (!(error instanceof StepFailed)) this.#worker.report(error, this.#id, step || undefined)
+    const discarded = discardsOutcome === true && { retryStep: step, unhandledSteps: this.#unhandled }
+    return end(endOf('failed', { error: { ...recorded(error), step }, ...discarded, isKept: true, isHalted: true }))
   }
 
   /** Appends the entries that are unwritten now, and makes the request `action` with the last. Resolves with whether the lease has ended. */
@@ -381,6 +392,11 @@ function isUndo({ plan }: Operation): boolean {
   return plan.kind === 'undo'
 }
 
-function isForward(operation: Operation): boolean {
-  return !isUndo(operation)
+/** An interrupted step may have had its effect, and would have no result for its undo. */
+function isInterruptible(operation: Operation): boolean {
+  return !isUndo(operation) && operation.plan.undo === undefined
+}
+
+function isBug(error: unknown): boolean {
+  return isError(error) && BUGS.includes(error.name)
 }

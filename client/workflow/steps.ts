@@ -30,6 +30,9 @@ export class Steps {
   /** Latest first. */
   readonly #deliverable: Outcome[] = []
   #queued: Operation[] = []
+  #deliveredCount = 0
+  /** The last waits for each event, which the function has requested together, and the number of outcomes that it had then. */
+  readonly #eventWaits = new Map<string, { readonly deliveredCount: number; readonly operations: Operation[] }>()
 
   constructor(replay: Replay, runName: string, notify: () => void) {
     this.replay = replay
@@ -60,6 +63,7 @@ export class Steps {
     if (recorded !== plan.kind && recorded !== 'backoff')
       throw new TidemarkError('USAGE', `${subject} was recorded as a ${recorded}, but is now a ${plan.kind}; give it a new name`)
     const operation = new Operation(name, plan)
+    if (plan.wait?.event !== undefined) this.#addEventWait(plan.wait.event, operation, subject)
     this.all.set(name, operation)
     this.review(operation)
     this.notify()
@@ -114,6 +118,7 @@ export class Steps {
       if (operation.state !== 'ended') continue
       const isCurrent = this.replay.outcomes.get(outcome.name) === outcome
       operation.state = isCurrent ? 'delivered' : 'idle'
+      this.#deliveredCount += Number(isCurrent)
       if (isCurrent) return { operation, outcome }
       this.review(operation)
     }
@@ -131,6 +136,19 @@ export class Steps {
   /** The steps that the function has requested, and for which the node has an open wait. */
   *waiting(): Generator<Operation, undefined> {
     for (const name of this.replay.waits.keys()) if (this.all.get(name)?.state === 'idle') yield this.all.get(name) as Operation
+  }
+
+  /** Throws if an earlier wait is still open, because that would consume the event. Usually it has lost a race that the run does not know of. */
+  #addEventWait(event: string, operation: Operation, subject: string): void {
+    const earlier = this.#eventWaits.get(event)
+    if (earlier?.deliveredCount === this.#deliveredCount) return void earlier.operations.push(operation)
+    const open = earlier?.operations.find(({ state }) => state !== 'delivered' && state !== 'abandoned')
+    if (open !== undefined)
+      throw new TidemarkError(
+        'USAGE',
+        `${subject} waits for the event ${event}, which the open step ${open.name} would consume; pass that waitFor directly to run.race, or await it`,
+      )
+    this.#eventWaits.set(event, { deliveredCount: this.#deliveredCount, operations: [operation] })
   }
 
   #rankOf(outcome: Outcome): number {

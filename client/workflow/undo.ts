@@ -11,6 +11,9 @@ import { byOrder, CANCEL_PREFIX, type Outcome, UNDO_PREFIX } from './replay.ts'
 import { recorded } from './step-failed.ts'
 import type { Steps } from './steps.ts'
 
+/** How soon a job is cancelled after the attempt that was spared has failed. */
+const RUNNING_POLL_MS = 1000
+
 const GONE = ['UNKNOWN_RUN', 'UNKNOWN_JOB', 'UNKNOWN_TOPIC']
 
 /** The completed steps that were recorded with an undo, but for which the function has provided none. */
@@ -31,9 +34,12 @@ export async function undo(client: ClusterClient, steps: Steps, policy: RetryPol
   const run = (name: string, plan: Pick<Plan, 'work' | 'policy'>): Promise<unknown> =>
     steps.request(name, { kind: 'undo', ...plan }).promise
   try {
-    await Promise.all(
-      replay.calls.map((call) => run(CANCEL_PREFIX + call.name, { policy, work: ({ signal }) => cancelCall(client, steps, call, signal) })),
-    )
+    const cancel = (call: WaitOpened): Promise<unknown> =>
+      run(CANCEL_PREFIX + call.name, {
+        policy: call.hasUndo ? { ...policy, timeoutMs: undefined } : policy,
+        work: ({ signal }) => cancelCall(client, steps, call, signal),
+      })
+    await Promise.all(replay.calls.map(cancel))
     const missing = new Set(missingUndos(steps))
     for (const outcome of [...replay.outcomes.values()].filter(hasUndo).sort(byOrder).reverse()) {
       const { name } = outcome
@@ -71,10 +77,10 @@ async function cancelCall(client: ClusterClient, steps: Steps, call: WaitOpened,
   }
 }
 
-/** Resolves with the outcome of the job or child if it has completed instead. */
+/** Resolves with the outcome of the job or child if it has completed instead. A running job with an undo may finish its attempt. */
 async function cancelTarget(
   client: ClusterClient,
-  { job: id, child }: WaitOpened,
+  { job: id, child, hasUndo }: WaitOpened,
   control: { readonly signal: AbortSignal; readonly timeoutMs: number },
 ): Promise<{ readonly result?: Buffer | null | undefined } | undefined> {
   if (child !== undefined) {
@@ -82,8 +88,11 @@ async function cancelTarget(
     const { outcome } = await client.call('describeRun', child, control)
     return outcome?.state === 'completed' ? outcome : undefined
   }
-  const { job } = await client.call('cancelJob', { ...parseJobId(id), offset: 0, id }, control)
-  if (job?.state !== JobState.COMPLETED) return undefined
-  const request = { ...parseJobId(id), offsets: [], byId: { ids: [id as string] }, maxWaitMs: 0, finishedOnly: false }
-  return (await client.call('describeJobs', request, control)).jobs[0]
+  const request = { ...parseJobId(id), offsets: [], byId: { ids: [id as string] }, maxWaitMs: RUNNING_POLL_MS, finishedOnly: false }
+  for (;;) {
+    const { job } = await client.call('cancelJob', { ...parseJobId(id), offset: 0, id, sparesRunning: hasUndo }, control)
+    if (job?.state !== JobState.COMPLETED && job?.state !== JobState.RUNNING) return undefined
+    const [status] = (await client.call('describeJobs', request, control)).jobs
+    if (job.state === JobState.COMPLETED) return status
+  }
 }

@@ -66,9 +66,10 @@ export function endOf(state: RunState, fields: Partial<RunEnded> = {}): RunEnded
 }
 
 /** The error for a run that has finished without a result. Undefined if it has completed. */
-export function missingRunResult(workflow: string, id: string, { state, error }: RunEnded): TidemarkError | undefined {
+export function missingRunResult(workflow: string, id: string, { state, error, isHalted }: RunEnded): TidemarkError | undefined {
   if (state === 'completed') return undefined
   if (state === 'cancelled') return new TidemarkError('JOB_CANCELLED', `${nameOfRun(workflow, id)} was cancelled`)
   const summary = state === 'failed' ? 'has failed' : 'could not be undone'
-  return new TidemarkError('JOB_FAILED', `${nameOfRun(workflow, id)} ${summary}: ${error?.message}`)
+  const advice = isHalted ? '; nothing was undone, so retry it after a fix, or cancel it' : ''
+  return new TidemarkError('JOB_FAILED', `${nameOfRun(workflow, id)} ${summary}: ${error?.message}${advice}`)
 }

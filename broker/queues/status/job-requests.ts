@@ -146,7 +146,11 @@ export class JobRequests {
   }
 
   /** Resolves with the job's status once its cancellation is committed. Rejects with `UNKNOWN_JOB` in a gap or beyond the log end. */
-  async cancel(query: JobQuery & { readonly offsets: readonly [number] }, token: string | undefined): Promise<JobStatus> {
+  async cancel(
+    query: JobQuery & { readonly offsets: readonly [number] },
+    token: string | undefined,
+    sparesRunning = false,
+  ): Promise<JobStatus> {
     const { source, queueId } = query
     const [offset] = query.offsets
     if (isLost(query, offset)) {
@@ -166,7 +170,7 @@ export class JobRequests {
     const context = { logStartOffset, keys, token, unfinishedMax: this.#broker.config.queues.unfinished }
     for (;;) {
       const found = await this.#coordinator.change(source.name, queueId, (state, nowMs) => ({
-        records: cancelJob(state, offset, { ...context, nowMs }),
+        records: sparesRunning && lookUpJob(state, offset, keys).state === 'running' ? [] : cancelJob(state, offset, { ...context, nowMs }),
         respond: () => (state.isGone ? plainStatus(offset, 'finished') : lookUpJob(state, offset, keys)),
       }))
       if (found.state !== 'archived' && found.state !== 'needs-key') return found

@@ -134,7 +134,8 @@ export class JobResolver {
         }))
         continue
       }
-      const status = await this.#jobs.cancel({ ...place, offsets: [offset] }, token ?? (await this.#untrackedToken(place, offset)))
+      const stored = token ?? (await this.#untrackedToken(place, offset))
+      const status = await this.#jobs.cancel({ ...place, offsets: [offset] }, stored, request.sparesRunning)
       const { duplicateOf } = status
       if (duplicateOf !== undefined) {
         const [first] = await this.describe(place, { offsets: [offset], omitsResults: true }, this.#waitOf(place, 0))

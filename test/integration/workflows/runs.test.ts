@@ -1,6 +1,7 @@
 /** What a workflow's function can do. */
 import { describe, expect, it } from 'vitest'
 import { json, Reject, StepFailed, topic, workflow } from '../../../client/index.ts'
+import { startTidemark } from '../../../testing/index.ts'
 import { endOffsetOf, failureOf, newQueue, startWorker, times } from '../jobs/job-support.ts'
 import { shareCluster, TOPOLOGIES } from '../topologies.ts'
 import { type AnyRun, deploy, fail, flowOf, stepsOf, untilState } from './support.ts'
@@ -135,6 +136,62 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await failureOf(flow.retry(id))).toContain('was undone, so it cannot be resumed')
   })
 
+  it('undoes nothing after a bug in steps, and repeats them at a retry', async () => {
+    const undone: string[] = []
+    let order: { street: string } | undefined
+    const { flow } = deploy(shared().tm, 'buggy', async (isOutage: boolean, run) => {
+      await run.step('charge', () => run.id, { undo: (id) => undone.push(id) })
+      if (isOutage) await run.step('notify', () => Promise.reject(new TypeError('fetch failed')))
+      return Promise.all(['ship', 'label'].map((name) => run.step(name, () => order!.street)))
+    })
+    for (const id of ['bug', 'outage']) await untilState(flow, await flow.start(id === 'outage', { id }), 'failed')
+    expect(undone).toEqual(['outage'])
+    order = { street: 'Quay' }
+    await flow.retry('bug')
+    expect(await flow.result('bug')).toEqual(['Quay', 'Quay'])
+  })
+
+  it('lets a running step or job with an undo finish at a cancellation, and undoes it', async () => {
+    const jobs = await newQueue(shared(), 'spared')
+    const [undone, gate] = [[] as unknown[], Promise.withResolvers<void>()]
+    const undo = (result: unknown) => undone.push(result)
+    const charge = (signal: AbortSignal) => gate.promise.then(() => signal.throwIfAborted()).then(() => 'step')
+    const { flow } = deploy(shared().tm, 'spared', (kind: string, run) =>
+      Promise.all([
+        kind === 'job' ? run.call('charge', jobs, 'job', { undo }) : run.step('charge', ({ signal }) => charge(signal), { undo }),
+        run.step('witness', ({ signal }) => new Promise((resolve) => signal.addEventListener('abort', () => resolve(undone.push(null))))),
+      ]),
+    )
+    const { started } = startWorker(jobs, {}, ({ value }) => gate.promise.then(() => value))
+    for (const id of ['step', 'job']) await flow.start(id, { id })
+    await expect.poll(async () => [started, (await flow.status('step')).runningSteps.length]).toEqual([['job'], 2])
+    for (const id of ['step', 'job']) await flow.cancel(id)
+    await expect.poll(async () => [undone, (await flow.status('job')).runningSteps]).toEqual([[null, null], ['cancel:charge']])
+    gate.resolve()
+    for (const id of ['step', 'job']) await untilState(flow, id, 'cancelled')
+    expect(undone.slice(2).map(String).sort()).toEqual(['job', 'step'])
+  })
+
+  it('stops at a wait whose event a forgotten wait would consume, and serves waits that were opened together', async () => {
+    const { flow } = deploy(shared().tm, 'forgotten', async (isRaced: boolean, run) => {
+      if (isRaced) await Promise.race([run.waitFor('go'), run.sleep('reminder', 1)])
+      return Promise.all(['a', 'b'].map((name) => run.waitFor('go', { name })))
+    })
+    const raced = await flow.start(true)
+    await untilState(flow, raced, 'failed')
+    expect(await failureOf(flow.result(raced))).toContain('which the open step go would consume')
+    const id = await flow.start(false)
+    for (const value of [1, 2]) await flow.signal(id, 'go', value)
+    expect(await flow.result(id)).toMatchObject([{ value: 1 }, { value: 2 }])
+  })
+
+  it('shows the events that a completed run has not consumed', async () => {
+    const { flow } = deploy(shared().tm, 'unconsumed', () => 'done')
+    await flow.signal('a', 'go', null, { start: { input: null } })
+    await flow.result('a')
+    expect(await flow.status('a')).toMatchObject({ state: 'completed', pendingEvents: ['go'] })
+  })
+
   it('cancels a run with its running step, its job and its child', async () => {
     const { tm } = shared()
     const jobs = await newQueue(shared(), 'idle')
@@ -232,4 +289,14 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     })
     expect(await failureOf(flow.list({ state: 'done' as never }).next())).toContain('no state is named "done"')
   })
+})
+
+it('gives a later run with the same id other idempotency keys', async () => {
+  await using node = await startTidemark()
+  await using tm = await node.connect()
+  const { flow } = deploy(tm, 'billing', (_, run) => run.step('charge', ({ idempotencyKey }) => idempotencyKey))
+  const first = await flow.result(await flow.start(null, { id: 'customer' }))
+  await node.advanceTime('25h')
+  await expect.poll(() => failureOf(flow.status('customer'))).toMatch(/^UNKNOWN_RUN/)
+  expect(await flow.result(await flow.start(null, { id: 'customer' }))).not.toBe(first)
 })

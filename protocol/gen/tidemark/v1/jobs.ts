@@ -101,12 +101,16 @@ export interface CancelJobRequest {
     | boolean
     | undefined;
   /** With the id of a delayed or transactional job: also cancel it if its record has not been written yet. */
-  evenIfUnwritten?: boolean | undefined;
+  evenIfUnwritten?:
+    | boolean
+    | undefined;
+  /** Leave a running job as it is. */
+  sparesRunning?: boolean | undefined;
 }
 
 /** The job after the request. */
 export interface CancelJobResponse {
-  /** Its state is CANCELLED unless it had already finished in another way. It has no result. */
+  /** Its state is CANCELLED unless it had already finished in another way, or was spared. It has no result. */
   job:
     | JobStatus
     | undefined;
@@ -554,6 +558,7 @@ function createBaseCancelJobRequest(): CancelJobRequest {
     id: undefined,
     freeDedupe: undefined,
     evenIfUnwritten: undefined,
+    sparesRunning: undefined,
   };
 }
 
@@ -579,6 +584,9 @@ export const CancelJobRequest: MessageFns<CancelJobRequest> = {
     }
     if (message.evenIfUnwritten !== undefined) {
       writer.uint32(56).bool(message.evenIfUnwritten);
+    }
+    if (message.sparesRunning !== undefined) {
+      writer.uint32(64).bool(message.sparesRunning);
     }
     return writer;
   },
@@ -650,6 +658,14 @@ export const CancelJobRequest: MessageFns<CancelJobRequest> = {
             }
 
             message.evenIfUnwritten = reader.bool();
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.sparesRunning = reader.bool();
             continue;
           }
         }
