@@ -1,7 +1,6 @@
 /** The header that identifies a copy's original as `topic/partition/offset`. */
 import type { HeaderEntry } from '../../protocol/records/batch-builder.ts'
-
-const ORIGIN_HEADER = 'tidemark-route-origin'
+import { ROUTE_ORIGIN_HEADER } from '../../protocol/records/origins.ts'
 
 const ZERO = 0x30
 
@@ -11,9 +10,9 @@ export function originPrefix(topic: string, partition: number): Buffer {
 }
 
 export function withOrigin(headers: readonly HeaderEntry[], prefix: Buffer, offset: number): HeaderEntry[] {
-  const origin: HeaderEntry = [ORIGIN_HEADER, withDigits(prefix, offset)]
+  const origin: HeaderEntry = [ROUTE_ORIGIN_HEADER, withDigits(prefix, offset)]
   // Ignore case, because readers that turn record headers into HTTP headers ignore it too.
-  return headers.length === 0 ? [origin] : [...headers.filter(([name]) => name.toLowerCase() !== ORIGIN_HEADER), origin]
+  return headers.length === 0 ? [origin] : [...headers.filter(([name]) => name.toLowerCase() !== ROUTE_ORIGIN_HEADER), origin]
 }
 
 /** Faster than encoding a string for each record. */
@@ -27,5 +26,5 @@ function withDigits(prefix: Buffer, number: number): Buffer {
 }
 
 export function isCopyFrom(topic: string, headers: readonly HeaderEntry[]): boolean {
-  return headers.some(([name, value]) => name === ORIGIN_HEADER && value?.toString().startsWith(`${topic}/`) === true)
+  return headers.some(([name, value]) => name === ROUTE_ORIGIN_HEADER && value?.toString().startsWith(`${topic}/`) === true)
 }

@@ -31,6 +31,8 @@ export interface Checkpoint {
   readonly offsets: Readonly<Record<string, number>>
   /** The latest event time, or -1. */
   readonly timeMs: number
+  /** The latest event time of any origin, while `timeMs` may be behind it. Absent until an input has had a record with an origin. */
+  readonly originsMs?: number | undefined
   readonly late: number
 }
 

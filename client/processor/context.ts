@@ -17,7 +17,8 @@ const DURATION_MAX_MS = 1e11
 const NO_BYTES = Buffer.alloc(0)
 
 export interface ContextHost {
-  readonly tx: Transaction
+  /** The transaction, whose records get this timestamp by default. */
+  outputAt(timeMs: number): Transaction
   readonly watermarkMs: number
   readonly hasTimerHandler: boolean
   setAside(message: Message<unknown, unknown>): void
@@ -41,7 +42,11 @@ export class Context implements ProcessorContext<unknown> {
   }
 
   get tx(): Transaction {
-    return this.#open().#host.tx
+    return this.txAt(this.time)
+  }
+
+  txAt(timeMs: number): Transaction {
+    return this.#open().#host.outputAt(timeMs)
   }
 
   /** The state is encoded at once, so that changing the object afterwards has no effect that a restart would lose. */

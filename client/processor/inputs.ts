@@ -17,6 +17,9 @@ export const PROBE_INTERVAL_MS = 500
 /** A longer time between two answers is an outage of the cluster or of this process, and does not count as idle. */
 const PROBE_GAP_MAX_MS = 3000
 
+/** A period of `origins.ts` lasts for the idle time, but at most this long. */
+const PERIOD_MAX_MS = 60_000
+
 export class Input {
   readonly assigned: PartitionState
   /** The offset after the processed records. */
@@ -81,6 +84,8 @@ export class Inputs {
   #takenMs = 0
   /** The same for `advancedMs`, which counts as idle however the records were timed. */
   #advanced = { idleMs: 0, takenMs: 0 }
+  /** How long the cluster has answered in this period, when (monotonic) it did last, and the ends of the inputs once that was long enough. */
+  #period: { ms: number; answeredMs?: number; endOffsets?: readonly number[] } = { ms: 0 }
 
   constructor(assigned: readonly PartitionState[], parts: InputsParts) {
     this.all = assigned.map((one) => new Input(one))
@@ -120,14 +125,27 @@ export class Inputs {
 
   /** Returns how much longer the inputs are known to have been idle. Call it regularly while that matters. */
   takeIdleMs(): number {
-    const { client, idleMs } = this.#parts
+    const { idleMs } = this.#parts
     if (this.all.some(({ batch }) => batch !== undefined)) return 0
-    if (client.runtime.clock.monotonic() - this.#probedMs >= PROBE_INTERVAL_MS / 2) this.#probe()
+    this.#probeIfDue()
     const advanced = this.#advanced
     const [own, skipped] = [this.#idleMs < idleMs ? 0 : this.#idleMs - this.#takenMs, advanced.idleMs - advanced.takenMs]
     this.#takenMs += own
     advanced.takenMs += skipped
     return own + skipped
+  }
+
+  /** Begins another period if this one has lasted long enough, and the records of that time are processed. Call it regularly. */
+  takePeriod(): boolean {
+    const { endOffsets } = this.#period
+    if (endOffsets === undefined) this.#probeIfDue()
+    if (endOffsets === undefined || this.all.some(({ offset }, at) => offset < (endOffsets[at] as number))) return false
+    this.#period = { ms: 0 }
+    return true
+  }
+
+  #probeIfDue(): void {
+    if (this.#parts.client.runtime.clock.monotonic() - this.#probedMs >= PROBE_INTERVAL_MS / 2) this.#probe()
   }
 
   #timeOf(message: AnyMessage): number {
@@ -156,6 +174,7 @@ export class Inputs {
           this.advancedMs = results[0]?.advancedMs ?? 0
           this.#answeredProbe = number
           this.#measureIdleTime()
+          this.#measurePeriod()
         },
         (error: unknown) => TidemarkError.from(error).retriable || signal.aborted || fail(error),
       )
@@ -164,6 +183,14 @@ export class Inputs {
         this.#probedMs = client.runtime.clock.monotonic()
         wake()
       })
+  }
+
+  #measurePeriod(): void {
+    const [period, nowMs] = [this.#period, this.#parts.client.runtime.clock.monotonic()]
+    const gapMs = nowMs - (period.answeredMs ?? nowMs)
+    if (gapMs <= PROBE_GAP_MAX_MS) period.ms += gapMs
+    period.answeredMs = nowMs
+    if (period.ms >= Math.min(this.#parts.idleMs, PERIOD_MAX_MS)) period.endOffsets ??= this.all.map(({ endOffset }) => endOffset)
   }
 
   #measureIdleTime(): void {

@@ -164,8 +164,8 @@ export class Member {
   #onFailure(task: Task, error: unknown): void {
     const { current, partition, barrier } = task
     const code = TidemarkError.is(error) ? error.code : undefined
-    // A record without a valid time has changed nothing.
-    if (current === undefined && code === 'INVALID_TIMESTAMP') throw error
+    // A record without a valid time, or in the wrong partition, has changed nothing.
+    if (current === undefined && (code === 'INVALID_TIMESTAMP' || code === 'INVALID_RECORD')) throw error
     this.#close(task, error)
     if (isDamage(error) || isSchemaMissing(error)) return this.#warn(`restarts partition ${partition}`, error)
     // The error is the application's own, so it cannot name the record.

@@ -1,11 +1,13 @@
 /** Checks the options and the inputs of a processor, and creates its topics. */
 import { resolve } from 'node:path'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { partitionForKey } from '../../protocol/records/partitioner.ts'
 import { parseDuration } from '../../protocol/text/units.ts'
 import { ensureTopic } from '../admin/topic-changes.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import { decodeField, encodeField } from '../serialization.ts'
 import { type Codec, json, type TopicRef } from '../topic.ts'
+import type { Message } from '../types.ts'
 import type { EntryCodecs } from './entries.ts'
 import type { TimeFunction } from './inputs.ts'
 import type { ProcessorOptions } from './types.ts'
@@ -17,6 +19,7 @@ export interface Plan {
   readonly client: ClusterClient
   readonly inputs: readonly string[]
   readonly changelog: TopicInfo
+  readonly partitioner: TopicInfo['partitioner']
   readonly lateTopic: string
   readonly directory: string
   readonly time: TimeFunction | undefined
@@ -62,6 +65,7 @@ export async function planOf(client: ClusterClient, refs: InputRefs, options: An
     client,
     inputs: [...refs.keys()],
     changelog,
+    partitioner: first.partitioner,
     lateTopic: late.name,
     directory: resolve(directory),
     time,
@@ -77,6 +81,16 @@ export function checkPartitionCount({ name, partitions }: TopicInfo, changelog: 
   if (partitions.length === changelog.partitions.length) return
   const problem = `topic ${name} has ${partitions.length} partitions, but the state in ${changelog.name} has ${changelog.partitions.length}`
   throw new TidemarkError('USAGE', `${problem}, so a key's state would be split; start a new group on a topic whose keys have not moved`)
+}
+
+/** Throws unless the record is in the partition that has the state of its key. */
+export function checkKey({ changelog, partitioner }: Plan, { topic, partition, offset, rawKey }: Message<unknown, unknown>): void {
+  const count = changelog.partitions.length
+  if (rawKey === null || count === 1 || partitionForKey(partitioner, rawKey, count) === partition) return
+  const problem = `the record ${topic}-${partition} at offset ${offset} is not in the partition that ${partitioner} gives its key`
+  const advice = 'if the topic has grown or a producer has another partitioner, copy it to a new topic with a route, and process that'
+  const record = { topic, partition, offset, nextOffset: offset + 1n }
+  throw new TidemarkError('INVALID_RECORD', `${problem}, so the key's state would be split; ${advice}`, { record })
 }
 
 function synchronous<T>(result: T | null | Promise<T>): T {

@@ -4,6 +4,8 @@
  */
 import { join } from 'node:path'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { HeaderEntry } from '../../protocol/records/batch-builder.ts'
+import { PROCESSOR_ORIGIN_HEADER } from '../../protocol/records/origins.ts'
 import { formatProcessorReport, parseProcessorReport } from '../../protocol/transactions/processor-report.ts'
 import { LATEST, listOffsets } from '../consumer/positions.ts'
 import { StoredMessage } from '../consumer/messages.ts'
@@ -18,7 +20,8 @@ import { CHECKPOINT_ID, type Checkpoint, changelogValue, commitIdOf, restore, sa
 import { Context, type ContextHost, TIMER_KIND } from './context.ts'
 import { Entries, KeyEntries, parseId, prefixOf } from './entries.ts'
 import { type Input, Inputs } from './inputs.ts'
-import type { Plan } from './plan.ts'
+import { Origins, originOf } from './origins.ts'
+import { checkKey, type Plan } from './plan.ts'
 import { reportRestore } from './restore-reports.ts'
 import { type Entry, type SqliteFiles, StateFile } from './state-file.ts'
 import type { ProcessorHandlers, ProcessorPartition } from './types.ts'
@@ -62,6 +65,8 @@ export class Task implements ContextHost {
   #resume = { offset: 0, askedMs: 0 }
   #terms = NEW.terms
   #timeMs = -1
+  #origins: Origins | undefined
+  readonly #originHeader: HeaderEntry
   /** The time of the cluster, as of this round. */
   #nowMs = 0
   #late = 0
@@ -75,6 +80,7 @@ export class Task implements ContextHost {
     this.#parts = parts
     this.partition = (assigned[0] as PartitionState).partition
     this.hasTimerHandler = handlers.timer !== undefined
+    this.#originHeader = [PROCESSOR_ORIGIN_HEADER, Buffer.from(`${session.calls.group}/${this.partition}`)]
     this.tx = runner.createBuffer(Number.POSITIVE_INFINITY)
     this.inputs = new Inputs(assigned, { ...plan, signal: this.#closing.signal, wake, fail: (error) => session.fail(error) })
   }
@@ -153,6 +159,7 @@ export class Task implements ContextHost {
     this.#committed = { ...checkpoint, offsets: this.#offsets() }
     this.#terms = [...checkpoint.terms, [client.runtime.random.bytes(6).toString('hex'), checkpoint.count + 1] as const].slice(-TERMS_MAX)
     this.#timeMs = checkpoint.timeMs
+    this.#origins = checkpoint.originsMs === undefined ? undefined : new Origins(checkpoint.originsMs)
     this.#late = checkpoint.late
     this.#stateBytes = file.sizeBytes
     this.#resume.offset = offset
@@ -163,7 +170,9 @@ export class Task implements ContextHost {
   readClocks(): void {
     const idleMs = this.#entries.nextDueMs < Number.POSITIVE_INFINITY ? this.inputs.takeIdleMs() : 0
     this.#nowMs = Math.floor(this.#parts.plan.client.runtime.clock.now() + this.inputs.advancedMs)
-    if (idleMs > 0 && this.#timeMs >= 0) this.#advanceTo(this.#timeMs + idleMs)
+    const latestMs = Math.max(this.#timeMs, this.#origins?.latestMs ?? -1)
+    if (idleMs > 0 && latestMs >= 0) this.#advanceTo(latestMs + idleMs)
+    else if (this.#origins !== undefined && latestMs > this.#timeMs && this.inputs.takePeriod()) this.#advanceTo(this.#origins.endPeriod())
   }
 
   /** Calls one handler. Returns false if there is nothing to do now, or it is at its barrier. It returns a promise only if the handler does. */
@@ -174,8 +183,9 @@ export class Task implements ContextHost {
     const input = this.inputs.next(this.#nowMs)
     if (input === undefined) return false
     const [message, timeMs] = [input.head as Message<unknown, unknown>, input.headMs as number]
+    checkKey(this.#parts.plan, message)
     // An event cannot have happened after it was sent, so one wrong clock does not make the records of other keys late.
-    if (message.value !== null) this.#advanceTo(Math.min(timeMs, message.timestamp))
+    if (message.value !== null) this.#observe(message, Math.min(timeMs, message.timestamp, this.#nowMs))
     const due = this.#entries.firstDue(this.watermarkMs)
     if (due !== undefined) return this.#fire(due)
     if (!this.#begin(message)) return false
@@ -196,6 +206,11 @@ export class Task implements ContextHost {
       else assigned.onWorkEnd()
   }
 
+  outputAt(timeMs: number): TransactionBuffer {
+    this.tx.derivation = { timeMs, header: this.#originHeader }
+    return this.tx
+  }
+
   setAside(message: Message<unknown, unknown>): void {
     const { topic, partition, offset, rawKey: key, raw: value } = message
     const headers = [
@@ -203,7 +218,11 @@ export class Task implements ContextHost {
       ['tidemark-late', `${topic}-${partition}@${offset} ${message.timestamp}`] as const,
     ]
     this.#late++
-    void this.tx.send(this.#parts.plan.lateTopic, { key, value, headers, partition })
+    const { tx } = this
+    const { derivation } = tx
+    tx.derivation = undefined
+    void tx.send(this.#parts.plan.lateTopic, { key, value, headers, partition })
+    tx.derivation = derivation
   }
 
   /** Completes the task's part of a transaction. */
@@ -216,6 +235,7 @@ export class Task implements ContextHost {
       terms: this.#terms,
       offsets: this.#offsets(),
       timeMs: this.#timeMs,
+      originsMs: this.#origins?.latestMs,
       late: this.#late,
     }
     const last = { id: CHECKPOINT_ID, dueMs: null, bytes: Buffer.from(JSON.stringify(checkpoint)) }
@@ -226,6 +246,7 @@ export class Task implements ContextHost {
     this.#committing = { checkpoint, resumeOffset: this.#resume.offset }
     this.#stateBytes = file.sizeBytes
     const { client, changelog } = this.#parts.plan
+    tx.derivation = undefined
     await tx.fill(() => client.tracing.suppressed(() => tx.send(changelog.name, records)))
     return tx
   }
@@ -272,6 +293,13 @@ export class Task implements ContextHost {
     this.isAtBarrier = this.barrier !== undefined && this.current === this.barrier && this.hasChanges
     this.#needsCommit ||= !this.isAtBarrier
     return !this.isAtBarrier
+  }
+
+  #observe(message: Message<unknown, unknown>, timeMs: number): void {
+    const origin = originOf(StoredMessage.headersOf(message))
+    if (origin !== undefined) this.#origins ??= new Origins(this.#timeMs)
+    if (this.#origins === undefined) this.#advanceTo(timeMs)
+    else this.#origins.add(origin ?? message.topic, timeMs)
   }
 
   #advanceTo(timeMs: number): void {

@@ -52,6 +52,7 @@ export interface KeyTimers {
 export interface ProcessorContext<State> {
   readonly state: KeyState<State>
   readonly timers: KeyTimers
+  /** A record that it sends without a delay has `time` as its default timestamp, or the present if that is earlier. */
   readonly tx: Omit<Transaction, 'ack'>
   /** The event time of the record, or the time of the timer. */
   readonly time: number
@@ -61,6 +62,8 @@ export interface ProcessorContext<State> {
   late(): void
   /** @internal */
   readonly entries: KeyEntries
+  /** @internal `tx` with another default timestamp. */
+  txAt(timeMs: number): Omit<Transaction, 'ack'>
 }
 
 /** A timer that has fired. */

@@ -164,7 +164,7 @@ function copyIfShared<T extends Buffer | null | Promise<Buffer>>(bytes: T, given
   return Buffer.isBuffer(bytes) && isUint8Array(given) && given.buffer === bytes.buffer ? Buffer.from(bytes) : bytes
 }
 
-function headerEntries(headers: OutgoingHeaders): readonly HeaderEntry[] {
+export function headerEntries(headers: OutgoingHeaders): readonly HeaderEntry[] {
   const isList = typeof headers === 'object' && Symbol.iterator in headers
   const entries: Iterable<readonly [string, HeaderValue | Uint8Array]> = isList ? headers : Object.entries(headers)
   return [...entries].map(([name, value]): HeaderEntry => {

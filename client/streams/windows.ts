@@ -68,7 +68,8 @@ export function hopping<K, V, Value, State>(
     },
     expired({ key, slot, bytes }, context) {
       const value = valueOf<Value>(context, 'w', slot, bytes)
-      if (!updates) void context.tx.send(to, { key, value: { start: timeIn(slot, 0), end: timeIn(slot, 1), value } })
+      const [start, end] = [timeIn(slot, 0), timeIn(slot, 1)]
+      if (!updates) void context.txAt(end - 1).send(to, { key, value: { start, end, value } })
     },
   }
 }
@@ -93,10 +94,8 @@ export function sessions<K, V, Value, State>(gap: Duration, options: SessionOpti
       entries.setBytes(`s${timeText(end)}${timeText(start)}`, entries.codecs.state.encode(value), end + gapMs + 1)
     },
     expired({ key, slot, bytes }, context) {
-      void context.tx.send(to, {
-        key,
-        value: { start: timeIn(slot, 1), end: timeIn(slot, 0), value: valueOf<Value>(context, 's', slot, bytes) },
-      })
+      const [start, end] = [timeIn(slot, 1), timeIn(slot, 0)]
+      void context.txAt(end).send(to, { key, value: { start, end, value: valueOf<Value>(context, 's', slot, bytes) } })
     },
   }
 }

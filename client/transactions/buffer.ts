@@ -1,10 +1,11 @@
 /** Implements `Transaction`: keeps encoded records and acknowledgements in memory until they are committed. */
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import type { RunMessage } from '../../protocol/gen/tidemark/v1/workflows.ts'
+import type { HeaderEntry } from '../../protocol/records/batch-builder.ts'
 import { parseDuration } from '../../protocol/text/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import type { MessageBatch } from '../consumer/messages.ts'
-import { type EncodedRecord, encodeRecord, isEncoded, isMany, withOwnBytes } from '../producer/record-encoding.ts'
+import { type EncodedRecord, encodeRecord, headerEntries, isEncoded, isMany, withOwnBytes } from '../producer/record-encoding.ts'
 import type { AddOptions } from '../queue/add-types.ts'
 import { ADDERS } from '../queue/job-adder.ts'
 import { refOf, type WrittenTopic } from '../topic.ts'
@@ -30,7 +31,14 @@ export type TopicRecords = ReadonlyMap<string, readonly EncodedRecord[]>
 /** Takes over the records of a full buffer. Resolves when it can take more. */
 export type SendAhead = (records: TopicRecords) => Promise<void>
 
+/** What the records that are sent without a delay inherit from the input of a processor. */
+export interface Derivation {
+  readonly timeMs: number
+  readonly header: HeaderEntry
+}
+
 export class TransactionBuffer implements Transaction {
+  derivation: Derivation | undefined
   readonly #client: ClusterClient
   readonly #sendAhead: SendAhead | undefined
   readonly #acknowledged: Enlistable[] = []
@@ -102,8 +110,10 @@ export class TransactionBuffer implements Transaction {
       const ref = refOf(topic)
       checkRecords(ref, records)
       if (options !== undefined) checkKnown(options, {}, 'tx.send', RECORD_FIELD_HINTS)
-      const given = isMany(records) ? records : [records]
       const nowMs = this.#client.runtime.clock.now()
+      const { derivation } = this
+      const listed = isMany(records) ? records : [records]
+      const given = derivation === undefined ? listed : listed.map((record) => derived(record, derivation, nowMs))
       const encoded = withOwnBytes(
         given.map((record) => encodeRecord(this.#client, ref, record, nowMs)),
         given,
@@ -247,6 +257,12 @@ export class TransactionBuffer implements Transaction {
     this.#sizeBytes = 0
     return records
   }
+}
+
+function derived<K, V>(record: OutgoingRecord<K, V>, { timeMs, header }: Derivation, nowMs: number): OutgoingRecord<K, V> {
+  if (record.delay !== undefined || record.deliverAt !== undefined) return record
+  const own = record.headers === undefined ? [] : headerEntries(record.headers).filter(([name]) => name !== header[0])
+  return { ...record, timestamp: record.timestamp ?? Math.min(timeMs, nowMs), headers: [...own, header] }
 }
 
 function closedError(): TidemarkError {

@@ -131,6 +131,56 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await until(['a=1'])
   })
 
+  it('stops at a key in the wrong partition, instead of splitting its state', async () => {
+    const { In, start, counter } = await open(shared().tm, 2)
+    await shared()
+      .tm.producer()
+      .send(
+        In,
+        times(2, (partition) => ({ key: 'a', value: 1, partition })),
+      )
+    expect(await start(counter).failure).toMatch(/^INVALID_RECORD.*is not in the partition that murmur2 gives its key/)
+  })
+
+  it('passes event times on, and waits for every partition that feeds it a backlog', async () => {
+    const { tm } = shared()
+    const [first, second] = [await open(tm, 4), await open(tm)]
+    const baseMs = (Math.floor(Date.now() / HOUR_MS) - 48) * HOUR_MS
+    await tm.producer().send(
+      first.In,
+      times(600, (at) => ({ key: `${at % 20}`, value: baseMs + at * 18_000 })),
+    )
+    const regroup: Handlers = { record: (_, { tx }) => tx.send(second.In, { key: 'all', value: 0 }) }
+    second.start(tumbling('1h', second.counts), { time: undefined, grace: '1m', idle: '2s' })
+    first.start(regroup)
+    await second.until(times(2, (hour) => windowOf('all', baseMs + hour * HOUR_MS, baseMs + (hour + 1) * HOUR_MS, 200)))
+    expect(await second.read(`${second.name}.late`)).toEqual([])
+    const [result] = await Array.fromAsync(tm.consumer(second.Out, { start: 'earliest', end: 'now' }))
+    expect(result!.timestamp).toBe(baseMs + HOUR_MS - 1)
+  })
+
+  it('closes the windows of a routed backlog under constant traffic, and after a restart', async () => {
+    const { tm } = shared()
+    const [source, { name, In, start, counts, read, Out }] = [await open(tm, 4), await open(tm)]
+    const baseMs = (Math.floor(Date.now() / HOUR_MS) - 48) * HOUR_MS
+    const sendAt = (atMs: number[]) =>
+      tm.producer().send(
+        source.In,
+        atMs.map((value, at) => ({ key: `${at % 20}`, value })),
+      )
+    await sendAt(times(600, (at) => baseMs + at * 18_000))
+    await tm.admin.routes.create(`${name}.route`, { from: source.name, to: In.name, start: 'earliest' })
+    const { processor } = start(tumbling('1h', counts), { grace: '1m' })
+    await expect.poll(async () => (await tm.admin.groups.offsets(name))[0]?.offset).toBeGreaterThanOrEqual(600n)
+    await processor.close()
+    start(tumbling('1h', counts), { grace: '1m', idle: '2s' })
+    const counted = async () => (await read(Out.name)).reduce((sum, text) => sum + JSON.parse(text.split('=')[1]!).value, 0)
+    await expect.poll(counted).toBe(400)
+    await expect.poll(() => sendAt(times(20, () => baseMs + 5 * HOUR_MS)).then(counted)).toBe(600)
+    expect(await read(`${name}.late`)).toEqual([])
+    await tm.admin.routes.delete(`${name}.route`)
+  })
+
   it('refuses offsets that do not belong to its state, and starts over once both are reset', async () => {
     const { tm } = shared()
     const { name, start, send, counter, until } = await open(tm)

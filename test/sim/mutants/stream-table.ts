@@ -50,7 +50,7 @@ export const STREAM_MUTANTS: readonly Mutant[] = [
     id: 'PS03',
     what: "one key's clock moves the watermark beyond its record's timestamp",
     file: 'client/processor/task.ts',
-    find: 'this.#advanceTo(Math.min(timeMs, message.timestamp))',
+    find: 'this.#observe(message, Math.min(timeMs, message.timestamp, this.#nowMs))',
     replace: 'this.#timeMs = Math.max(this.#timeMs, timeMs)',
     tests: PROCESSORS,
   },
@@ -85,5 +85,13 @@ export const STREAM_MUTANTS: readonly Mutant[] = [
     find: '?.restoring) > 0)',
     replace: '?.restoring) < 0)',
     tests: ['test/sim/scenarios/restore-progress.test.ts'],
+  },
+  {
+    id: 'PS08',
+    what: 'the fastest origin of a mixed input moves the watermark',
+    file: 'client/processor/task.ts',
+    find: 'if (this.#origins === undefined) this.#advanceTo(timeMs)\n    else ',
+    replace: 'this.#advanceTo(timeMs)\n    if (this.#origins !== undefined) ',
+    tests: PROCESSORS,
   },
 ]
