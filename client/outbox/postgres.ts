@@ -41,8 +41,8 @@ export function postgresOutbox(pool: PostgresPool, options: PostgresOutboxOption
     throw new TidemarkError('USAGE', 'postgresOutbox requires a Pool from the pg package, not a Client or a connection string')
   const table = new PostgresTable(pool, options)
   return outboxOf(table, options, async (client: PostgresTransaction, rows, written) => {
-    // A row that is written through the pool would commit even if the application rolls back.
-    if (typeof client !== 'function' && (typeof client?.query !== 'function' || 'totalCount' in client))
+    // A row that is written through a pool, of `pg` or of `postgres`, would commit even if the application rolls back.
+    if (typeof client === 'function' ? 'reserve' in client : typeof client?.query !== 'function' || 'totalCount' in client)
       throw argumentError(
         'the first argument',
         client,

@@ -7,6 +7,7 @@ import { thrownMessage } from '../../runtime/identity.ts'
 import { argumentError, isObject } from '../arguments.ts'
 import type { Tidemark } from '../connect.ts'
 import { checkKnown } from '../known-options.ts'
+import { ADDED_AT } from '../queue/job-adder.ts'
 import type { Queue } from '../queue/queue.ts'
 import { decodeText } from '../text.ts'
 import type { Transaction } from '../transactions/types.ts'
@@ -30,13 +31,15 @@ export class Publisher {
   add(tx: Transaction, row: Row, nowMs: number): void {
     const { kind, topic, key, value } = row
     const options = optionsOf(row)
-    if (kind === 'record') return void tx.send(topic, { ...recordOptions(options, row, nowMs), key, value })
+    const timestamp = nowMs - row.ageMs
+    if (kind === 'record') return void tx.send(topic, { timestamp, ...recordOptions(options, row, nowMs), key, value })
     if (kind === 'start' || kind === 'signal') return this.#addToRun(tx, row, options)
     if (kind !== 'job') throw argumentError('its kind', kind, 'record, job, start or signal')
     const { group, ...rest } = recordOptions(options, row, nowMs)
     if (typeof group !== 'string') throw argumentError('the option group', group, 'the name of a group')
     const queue = this.#opened([topic, group], () => this.#tm.queue(topic, { group }) as Queue<Buffer, Buffer>)
-    void tx.add(queue, value, { ...rest, key })
+    // Jobs are duplicates only if they were written at about the same time.
+    void tx.add(queue, value, { ...rest, key, ...(rest['dedupe'] !== undefined && { [ADDED_AT]: timestamp }) })
   }
 
   #addToRun(tx: Transaction, { kind, topic, key, value }: Row, options: Options): void {

@@ -30,6 +30,9 @@ const CLOCK_SKEW_MAX_MS = 60_000
 /** `PrepareJobs` creates the queue. While jobs are added, it is repeated at this interval, in case the queue was deleted. */
 const PREPARE_INTERVAL_MS = 10_000
 
+/** The key of an option that replaces the present as the timestamp of a job in a transaction. */
+export const ADDED_AT: unique symbol = Symbol('added at')
+
 const KNOWN: KnownOptions<AddOptions<unknown>> = {
   key: true,
   headers: true,
@@ -145,13 +148,17 @@ export class JobAdder {
       if (extra.length > 0 || typeof options !== 'object')
         throw new TidemarkError('USAGE', 'add takes a value and options; jobs have no name')
       checkAddOptions(options)
-      const { key, headers, partition } = options
+      const { key, headers, partition, [ADDED_AT]: addedMs } = options as AddOptions<unknown> & { readonly [ADDED_AT]?: number }
       const nowMs = this.#client.runtime.clock.now()
       const given = { key, value, headers, partition } as OutgoingRecord<unknown, unknown>
       const checked = checkJobOptions(options, { topic: this.#ref.name, group: this.#group }, nowMs)
       const job = unwritten === undefined ? checked : { ...checked, after: checked.after.map((id) => unwritten.get(id) ?? id) }
       checkRecords(this.#ref, given)
-      return { job, record: withOwnBytes([encodeRecord(this.#client, this.#ref, given, nowMs)], [given])[0] as Entry['record'], unwritten }
+      return {
+        job,
+        record: withOwnBytes([encodeRecord(this.#client, this.#ref, given, addedMs ?? nowMs)], [given])[0] as Entry['record'],
+        unwritten,
+      }
     } catch (error) {
       throw withOutcome(TidemarkError.from(error), 'failed')
     }

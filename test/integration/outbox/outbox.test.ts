@@ -96,6 +96,23 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       expect(started).toEqual(['due'])
     })
 
+    it('gives records and deduplicated jobs the time of their write', async () => {
+      const { outbox, transaction, relay, name, query, send, until } = await open(shared(), url)
+      const queue = await newQueue(shared(), `${name}.jobs`)
+      const add = (value: string) => transaction((client) => outbox.add(client, queue, value, { dedupe: 'reminder' }))
+      await add('first')
+      await send('k', 'old')
+      await query(`UPDATE ${name} SET created_at = created_at - ${url ? "interval '1h'" : 3_600_000}`)
+      for (const value of ['second', 'duplicate']) await add(value)
+      void relay()
+      await until(['k=old'])
+      const [record] = await Array.fromAsync(shared().tm.consumer(name, { start: 'earliest', end: 'now' }))
+      expect(record!.timestamp).toBeLessThan(Date.now() - 3_500_000)
+      const { started } = startWorker(queue, { concurrency: 1 })
+      await queue.result(await queue.add('last'))
+      expect(started).toEqual(['first', 'second', 'last'])
+    })
+
     it('sets a refused row aside, holds up only its key, and reports it until it is dropped', async () => {
       const { outbox, relay, send, until } = await open(shared(), url)
       for (const at of times(20, String)) await send(at === '7' || at === '9' ? 'held' : at, at === '7' ? 'x'.repeat(20_000) : at)
@@ -238,7 +255,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
         await expect(transaction(failing)).rejects.toThrow('rolled back')
         await transaction((client) => outbox.send(client, name, { key, value: 'yes' }))
       }
-      await expect(outbox.send(pool, name, { value: 'v' })).rejects.toThrow('open transaction')
+      for (const outside of [pool, plain]) await expect(outbox.send(outside, name, { value: 'v' })).rejects.toThrow('open transaction')
       void relay()
       await until(['drizzle=yes', 'kysely=yes', 'postgres=yes'])
     })
