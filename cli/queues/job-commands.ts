@@ -80,7 +80,7 @@ export class JobCommands {
     }
   }
 
-  async #spawn(job: Job<Buffer, Buffer>, input: JobInput, afterFile: string | undefined, signal: AbortSignal): Promise<Buffer> {
+  async #spawn(job: RunningJob<Buffer, Buffer>, input: JobInput, afterFile: string | undefined, signal: AbortSignal): Promise<Buffer> {
     const [name = '', ...args] = this.#program
     const child = spawn(name, args, {
       env: environmentOf(job, input, afterFile),
@@ -149,7 +149,7 @@ function signalGroup(child: ChildProcess, signal: NodeJS.Signals): void {
 }
 
 function environmentOf(
-  { id, topic, partition, offset, attempt }: Job<Buffer, Buffer>,
+  { id, idempotencyKey, topic, partition, offset, attempt }: RunningJob<Buffer, Buffer>,
   { rawKey }: JobInput,
   afterFile: string | undefined,
 ): NodeJS.ProcessEnv {
@@ -157,6 +157,7 @@ function environmentOf(
     ...process.env,
     // Undefined removes a variable that this process has inherited.
     TIDEMARK_JOB_ID: id,
+    TIDEMARK_JOB_IDEMPOTENCY_KEY: idempotencyKey,
     TIDEMARK_JOB_AFTER_FILE: afterFile,
     TIDEMARK_JOB_TOPIC: topic,
     TIDEMARK_JOB_PARTITION: String(partition),

@@ -1,4 +1,5 @@
 /** Builds the job objects that the application receives, for all kinds of workers. */
+import { hash } from 'node:crypto'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { publicIdOf } from '../../protocol/jobs/job-options.ts'
 import { StoredMessage } from '../consumer/messages.ts'
@@ -30,7 +31,8 @@ export class DeliveredJob<K, V> extends StoredMessage<K, V> implements RunningJo
     this.#worker = worker
     if (options?.token !== undefined)
       this.id = publicIdOf({ topic, group, partition, token: options.token, offset: record.offset }, options.customId)
-    if (options?.customId !== undefined) this.customId = options.customId
+    const customId = options?.customId ?? options?.originalCustomId
+    if (customId !== undefined) this.customId = customId
   }
 
   get progress(): RunningJob<K, V>['progress'] {
@@ -43,6 +45,12 @@ export class DeliveredJob<K, V> extends StoredMessage<K, V> implements RunningJo
 
   get write(): RunningJob<K, V>['write'] {
     return (chunk) => this.#worker.write(this.#lease, chunk)
+  }
+
+  get idempotencyKey(): string | undefined {
+    const { token, originalToken } = this.#lease.options ?? {}
+    const own = token ?? originalToken
+    return own && hash('sha256', `${this.#worker.queue.group}\0${own}`).slice(0, 32)
   }
 
   get after(): readonly string[] {

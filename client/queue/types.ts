@@ -18,6 +18,11 @@ export interface Job<K, V> extends Message<K, V> {
 /** A job that this worker is processing. */
 export interface RunningJob<K, V> extends Job<K, V> {
   /**
+   * The same in every attempt of the job and after a redrive, and different for a later job with the same custom id. Undefined if the record
+   * was not sent with `add`.
+   */
+  readonly idempotencyKey: string | undefined
+  /**
    * Reports the job's progress, as any JSON value of at most 4 KiB. The report is sent in the background, at most twice a second. Requires
    * the queue's `results` option.
    */
@@ -42,7 +47,7 @@ export interface BatchJob<K, V> extends RunningJob<K, V> {
 }
 
 /** The copy of a job that a handler in a thread receives. */
-export type ThreadJob<K, V> = Omit<Job<K, V>, 'toJSON'> & Pick<RunningJob<K, V>, 'progress' | 'write' | 'after'>
+export type ThreadJob<K, V> = Omit<Job<K, V>, 'toJSON'> & Pick<RunningJob<K, V>, 'progress' | 'write' | 'after' | 'idempotencyKey'>
 
 /** A job from `receive`. The application must settle it once, with `ack`, `retry`, `reject` or `release`, or with `tx.ack`. */
 export interface ReceivedJob<K, V, Result = unknown> extends RunningJob<K, V> {

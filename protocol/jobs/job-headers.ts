@@ -33,8 +33,9 @@ const DEAD_COUNT = 'tidemark-dead-count'
 
 export interface JobHeaders {
   readonly token?: string | undefined
-  /** For a redriven record, the token of its original. */
+  /** For a redriven record, the token and the custom id of its original. */
   readonly originalToken?: string | undefined
+  readonly originalCustomId?: string | undefined
   readonly customId?: string | undefined
   readonly dedupe?: Buffer | undefined
   readonly expiresMs?: number | undefined
@@ -89,7 +90,7 @@ export function parseJobHeaders(headers: readonly HeaderEntry[], topic: string):
   const level = urgency === undefined ? 0 : parsePriority(urgency)
   if (level === undefined) throw malformed(JOB_HEADERS.priority, `expected a whole number from 0 to ${PRIORITY_MAX} as decimal text`)
   const priority = level || undefined
-  if (isRedriven) return { originalToken: owned?.token, after, runsAfterFailure, priority }
+  if (isRedriven) return { originalToken: owned?.token, originalCustomId: custom?.toString(), after, runsAfterFailure, priority }
   if (dedupe !== undefined && dedupe.length > DEDUPE_BYTES_MAX) throw malformed(JOB_HEADERS.dedupe, `it exceeds ${DEDUPE_BYTES_MAX} bytes`)
   if (custom !== undefined && (owned === undefined || dedupe !== undefined || custom.length > CUSTOM_ID_BYTES_MAX))
     throw malformed(JOB_HEADERS.customId, 'only tidemark sets it')

@@ -68,7 +68,7 @@ export class HandlerThreads {
     const numbers: object[] = []
     const lostClass = lostClassOf([job.key, job.value], numbers)
     if (lostClass !== undefined) throw new Reject(lostClassReason('job', lostClass))
-    const copy = serialize({ value: { ...job, after: job.after }, numbers } satisfies ValueCopy)
+    const copy = serialize({ value: { ...job, after: job.after, idempotencyKey: job.idempotencyKey }, numbers } satisfies ValueCopy)
     // The pool notices that an idle thread has crashed only when it gives it a task.
     for (let retryCount = this.#pool.stats().idleWorkers; ; retryCount--) {
       const attempt = this.#attempt(job, copy, signal, onStart, worker)

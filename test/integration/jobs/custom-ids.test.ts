@@ -32,6 +32,22 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(worker.started.filter((value) => value !== 'last')).toHaveLength(1)
   })
 
+  it('gives a redriven job the idempotency key and the custom id of its original, and a replacement another key', async () => {
+    const queue = await newQueue(shared(), 'keys')
+    const seen: unknown[][] = []
+    startWorker(queue, { retry: { attempts: 1 }, onError() {} }, ({ idempotencyKey, customId }) => {
+      if (seen.push([idempotencyKey, customId]) <= 2) throw new Error('down')
+    })
+    await failureOf(queue.result(await queue.add('old', { id: 'a' })))
+    const redrive = () => shared().tm.admin.queues.deadLetters.redrive({ topic: 'keys', group: 'g' })
+    await expect.poll(redrive).toMatchObject({ count: 1 })
+    await expect.poll(() => seen.length).toBe(2)
+    await failureOf(queue.result('a'))
+    await queue.cancel('a', { freeDedupe: true })
+    await queue.result(await queue.add('new', { id: 'a' }))
+    expect(seen).toEqual([[expect.stringMatching(/^[\da-f]{32}$/), 'a'], seen[0], [expect.not.stringContaining(String(seen[0]![0])), 'a']])
+  })
+
   it('keeps the first job while no worker has read it, also if it is delayed', async () => {
     const queue = await newQueue(shared(), 'first', { partitions: 3 })
     for (const partition of [2, 0, 1]) {
