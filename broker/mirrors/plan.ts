@@ -110,7 +110,8 @@ async function planGroups(link: Link, plan: Plan, topics: readonly SourceTopic[]
   plan.problems.push(...errors)
   if (groups.length === 0) plan.warnings.push('no group of the source matches; the source lists only groups that the user may describe')
   await mapConcurrently(groups, 8, async ({ group, protocol, brokerId }) => {
-    if (protocol === 'share') return void plan.warnings.push(`the state of the share group or queue ${group} is not copied`)
+    if (protocol === 'share')
+      return void plan.warnings.push(`only a planned promotion copies the position of the share group or queue ${group}`)
     if (protocol === 'streams') plan.warnings.push(`group ${group} uses the streams protocol, and needs group.protocol=classic here`)
     try {
       const offsets = await (await link.source.broker(brokerId)).groupOffsets(group, false)

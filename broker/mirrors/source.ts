@@ -43,6 +43,8 @@ export interface SourceBroker {
   /** The groups that the broker coordinates. */
   groups(): Promise<{ readonly group: string; readonly protocol: string }[]>
   groupOffsets(group: string, requireStable: boolean): Promise<GroupOffset[]>
+  /** The first unfinished offsets of a share group, which is a queue in tidemark. */
+  queueOffsets(group: string): Promise<(SourceOffset & TopicPartition)[]>
   /** Any broker can respond, because it authorizes a request before it checks whether it is the coordinator. */
   isGroupDenied(group: string): Promise<boolean>
   close(): void

@@ -15,6 +15,7 @@ import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/naming/internal-topics
 import { allOf } from '../../../runtime/concurrently.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { Partition } from '../../partitions/partition.ts'
+import type { ResetQueuesDeps } from '../../queues/operations/reset-queues.ts'
 import type { MethodName, RequestOf, ResponseOf, Sent } from '../../records/method.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import { readLastBatch } from '../compare.ts'
@@ -22,7 +23,7 @@ import type { Mirrors } from '../mirrors.ts'
 import { type MirrorServices, withLink } from '../services.ts'
 import { lowerOffsets, syncGroups } from '../sync/groups.ts'
 
-export type MirrorDeps = MirrorServices & { readonly mirrors: Mirrors }
+export type MirrorDeps = MirrorServices & ResetQueuesDeps & { readonly mirrors: Mirrors }
 
 const WAIT_MS = 3000
 const REPORT_TIMEOUT_MS = 5000

@@ -13,6 +13,7 @@ import { checkNotHidden, readOffsets } from '../source.ts'
 import { summarize } from '../summaries.ts'
 import { syncAccess } from '../sync/access.ts'
 import { readSourcePositions } from '../sync/groups.ts'
+import { copyQueues } from '../sync/queues.ts'
 import { syncSchemas } from '../sync/schemas.ts'
 import { syncTopics } from '../sync/topics.ts'
 import { describeMirror } from './describe.ts'
@@ -132,6 +133,7 @@ async function drain(broker: MirrorDeps, link: Link, request: PromoteMirrorReque
       return endOffset === before.get(key)?.end ? undefined : `the copy of ${key} has changed during the promotion`
     }),
   )
+  refuseIf(name, await copyQueues(broker, link, topics))
   await checkGroupsIdle(link, topics, positions)
   await checkIdle()
   return { topics, ends }
@@ -142,7 +144,7 @@ async function checkGroupsIdle(link: Link, topics: readonly MirrorTopic[], befor
   const active = [...(await readSourcePositions(link, topics))].filter(([group, position]) => position !== before.get(group))
   refuseIf(
     link.mirror.name,
-    active.map(([group]) => `group ${group} still commits new offsets at the source`),
+    active.map(([group]) => `${group} still commits new offsets at the source`),
   )
 }
 

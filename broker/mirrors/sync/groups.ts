@@ -122,20 +122,17 @@ async function findDeniedGroups(link: Link, topics: readonly MirrorTopic[], list
   ]
 }
 
-/** The offsets that each selected group has in `topics` at the source, as text for comparison. */
+/** The offsets that each selected group and queue has in `topics` at the source, as text for comparison. */
 export async function readSourcePositions(link: Link, topics: readonly MirrorTopic[]): Promise<Map<string, string>> {
   const [{ groups, errors }, names] = [await listSourceGroups(link), new Set(topics.map(({ name }) => name))]
   if (errors[0] !== undefined) throw sourceError(errors[0])
   const positions = new Map<string, string>()
-  await mapConcurrently(
-    groups.filter(({ protocol }) => protocol !== 'share'),
-    8,
-    async ({ group, brokerId }) => {
-      const offsets = await (await link.source.broker(brokerId)).groupOffsets(group, false)
-      const texts = offsets.flatMap(({ topic, partition, offset }) => (names.has(topic) ? `${topic} ${partition} ${offset}` : []))
-      if (texts.length > 0) positions.set(group, texts.sort().join())
-    },
-  )
+  await mapConcurrently(groups, 8, async ({ group, protocol, brokerId }) => {
+    const [broker, isQueue] = [await link.source.broker(brokerId), protocol === 'share']
+    const offsets = await (isQueue ? broker.queueOffsets(group) : broker.groupOffsets(group, false))
+    const texts = offsets.flatMap(({ topic, partition, offset }) => (names.has(topic) ? `${topic} ${partition} ${offset}` : []))
+    if (texts.length > 0) positions.set(`${isQueue ? 'queue' : 'group'} ${group}`, texts.sort().join())
+  })
   return positions
 }
 

@@ -160,4 +160,22 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await untilPartition({ endOffset: 4n })
     await untilCopied()
   })
+
+  it('runs no finished job again after a planned promotion', async () => {
+    const { name, source, target, mirrors, create, write, untilCopied } = await pair('emails')
+    await write('sent', 'sent', 'waiting')
+    let left = 2
+    for await (const job of source.tm.queue(name, { group: 'mailers' }).receive({ max: 1 })) {
+      await job.ack()
+      if (--left === 0) break
+    }
+    await create()
+    await untilCopied()
+    await mirrors.promote(name)
+    for await (const job of target.tm.queue(name, { group: 'mailers' }).receive({ max: 1 })) {
+      expect(String(job.value)).toBe('waiting')
+      await job.ack()
+      break
+    }
+  })
 })

@@ -5,6 +5,7 @@ import { NO_ID } from '../schema.ts'
 import { DESCRIBE_LOG_DIRS } from '../schemas/admin.ts'
 import { FETCH, LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH } from '../schemas/data.ts'
 import { LIST_GROUPS, OFFSET_FETCH } from '../schemas/groups.ts'
+import { DESCRIBE_SHARE_GROUP_OFFSETS } from '../schemas/share.ts'
 import { checkCode, errorNameOf, type SourceConnection } from './connection.ts'
 
 const [FETCHED_TOPIC] = FETCH.response.responses
@@ -152,6 +153,16 @@ export class KafkaBroker implements SourceBroker {
         error: errorNameOf(one.errorCode),
       })),
     )
+  }
+
+  async queueOffsets(group: string): Promise<(SourceOffset & TopicPartition)[]> {
+    const { groups } = await this.#connection.call(DESCRIBE_SHARE_GROUP_OFFSETS, [0, 1], { groups: [{ groupId: group, topics: null }] })
+    return groups.flatMap(({ errorCode, topics }) => {
+      checkCode(errorCode, `read the offsets of share group ${group}`)
+      return topics.flatMap(({ topicName: topic, partitions }) =>
+        partitions.map((one) => ({ topic, partition: one.partitionIndex, offset: one.startOffset, error: errorNameOf(one.errorCode) })),
+      )
+    })
   }
 
   async isGroupDenied(group: string): Promise<boolean> {
