@@ -581,7 +581,7 @@ export const ERRORS = {
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
     text: 'the listen address is already in use',
-    help: 'Stop the other program or choose another port with --listen.',
+    help: 'Stop the other program or choose another port.',
   },
   INSECURE_LISTEN: {
     number: 1036,

@@ -1,5 +1,5 @@
 /** `tidemark dev`: runs a local node or cluster with default settings and automatic topic creation, and prints example commands. */
-import { mkdtempSync } from 'node:fs'
+import { existsSync, mkdtempSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Command } from 'commander'
@@ -62,6 +62,7 @@ async function run(flags: NodeFlags, dataLifetime: string): Promise<void> {
   // Allow webhooks to localhost only if the node listens on loopback. Otherwise remote clients could use them to reach local services.
   const isLoopbackOnly = withLocalWebhooks.config.listen.every(({ host }) => isLoopback(host))
   const loaded = isLoopbackOnly ? withLocalWebhooks : await loadFromFlags(flags, DEFAULTS)
+  checkLayout(loaded.config.dataDir, false)
   await runNode(loaded, (node) => {
     // A node that listens on a wildcard address is also reachable on loopback.
     const host = isWildcard(node.host) ? '127.0.0.1' : node.host
@@ -80,6 +81,7 @@ async function runCluster(flags: DevFlags, dataLifetime: string): Promise<void> 
     import('../../broker/config/setting-values.ts'),
   ])
   const dataDir = flags.dataDir ?? DATA_DIR_DEFAULT
+  checkLayout(dataDir, true)
   const port = flags.port === undefined ? PORT_DEFAULT : wholeNumber(flags.port, '--port')
   const cluster = await startDevCluster(count, {
     firstPort: port,
@@ -94,6 +96,14 @@ async function runCluster(flags: DevFlags, dataLifetime: string): Promise<void> 
     `To simulate a failure, kill one of the processes (nodes 1 to ${count}: ${processIds.join(', ')}). Its restart command is printed when it exits.\n\n`,
   )
   await cluster.ended
+}
+
+/** A single node and a cluster have different files, so one would start empty beside the data of the other. */
+function checkLayout(dataDir: string, isCluster: boolean): void {
+  const [hasNode, hasCluster] = ['.', 'node-1'].map((folder) => existsSync(join(dataDir, folder, 'meta.properties.json')))
+  if (hasNode === hasCluster || hasCluster === isCluster) return
+  const problem = isCluster ? 'a single node; omit --nodes' : 'a cluster; pass its number of --nodes'
+  throw new TidemarkError('USAGE', `${dataDir} has the data of ${problem}, or choose another --data-dir`)
 }
 
 /** The options to forward to each node of the cluster. */

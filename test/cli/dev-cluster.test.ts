@@ -1,8 +1,9 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync } from 'node:fs'
+import { existsSync, mkdtempDisposableSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { createServer } from 'node:net'
+import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { expect, it } from 'vitest'
@@ -52,6 +53,20 @@ it.for([
   await ended
   if (signal === 'SIGHUP') expect(existsSync(directory)).toBe(false)
   else expect(existsSync(join(directory, 'node-1/clean-shutdown'))).toBe(true)
+})
+
+it.for([
+  { first: [], second: ['--nodes', '1'], problem: 'has the data of a single node' },
+  { first: ['--nodes', '1'], second: [], problem: 'has the data of a cluster' },
+])('dev $second refuses the directory of dev $first', async ({ first, second, problem }) => {
+  using directory = mkdtempDisposableSync(join(tmpdir(), 'tidemark-dev-'))
+  const start = (flags: readonly string[]) => startCli(['dev', ...flags, '--port', '0', '--data-dir', directory.path])
+  const child = start(first)
+  await untilPrinted(child, /Health:/)
+  const ended = finished(child)
+  child.kill('SIGINT')
+  await ended
+  expect(await finished(start(second))).toMatchObject({ code: 2, stderr: expect.stringContaining(problem) })
 })
 
 it('dev --nodes rejects an out-of-range count', async () => {
