@@ -82,7 +82,7 @@ function clusterDefaultsSection(): string[] {
     '',
     '- Internal topics ignore the defaults. [Dead-letter topics](../jobs/dead-letters.md), meaning all topics named',
     '  `<topic>.<group>.dead`, inherit only two defaults: `min.insync.replicas`, and `retention.ms` if it is longer than 7 days.',
-    '- `partitioner` applies only to new topics. Topics created by Kafka clients get `murmur2` unless the request names a partitioner.',
+    '- `partitioner` applies only to new topics. Topics created by Kafka clients get `murmur2` whatever the default of the cluster, unless the request names a partitioner.',
     "- An [SQS queue](../clients/sqs.md) does not inherit `cleanup.policy`. While the cluster-wide policy includes `compact`, set the topic's own to",
     '  `delete` when you mark it as a queue or alter it.',
     '- A cluster-wide `min.insync.replicas` overrides the built-in default of 2 for topics with three or more replicas.',
