@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { json, type ProcessorHandlers, type Tidemark, topic } from '../../../client/index.ts'
 import { hopping, join, sessions, tumbling, type Window } from '../../../client/streams/index.ts'
+import { keyIn } from '../../support/keys.ts'
 import { CLOSING_KEY, closed, isJoin, type Shape, type Stream, type StreamEvent } from './streams.ts'
 
 export interface Outcome {
@@ -26,7 +27,7 @@ export async function runProcessor(tm: Tidemark, directory: string, shape: Shape
   await tm.admin.createTopic(to, { partitions: 1 })
   // The results of all streams share a partition, so a key begins with the number of its stream.
   const records = streams.flatMap((events, partition) =>
-    closed(shape, events).map((value) => ({ key: `${partition} ${value.key}`, value, partition })),
+    closed(shape, events).map((value) => ({ key: keyIn(partition, streams.length, `${partition} ${value.key}`), value })),
   )
   for (const input of inputs) {
     await tm.admin.createTopic(input, { partitions: streams.length })
