@@ -155,6 +155,7 @@ class EmbeddedNode implements TestTidemark {
 
   async restart(): Promise<void> {
     const { port } = this
+    this.#clock.detach()
     await this.#running.close()
     await this.start(port)
   }

@@ -37,6 +37,11 @@ export class NodeWaits {
     return this.#queues.some(({ isBusy }) => isBusy) || this.#broker.workflows.calls.isReporting
   }
 
+  /** The number of queue partitions and workflows that a worker is waiting for. */
+  get polledCount(): number {
+    return this.#queues.filter(({ workerCallCount }) => workerCallCount > 0).length + this.#broker.workflows.runs.waiters.keyCount
+  }
+
   get isDeadLettering(): boolean {
     return this.#states.some(({ state }) => state.counts.dead > 0)
   }

@@ -29,11 +29,17 @@ const BUSY_MAX_MS = 10_000
 /** A step fails if the node cannot deliver the due records within this time. */
 const DELIVERY_MAX_MS = 120_000
 
+/** How long after a restart an advance waits for the workers to reconnect. */
+const RECONNECT_MAX_MS = 10_000
+
 export class TestClock {
   offsetMs = 0
   /** The value of `offsetMs` after each step, with the real time of the step. */
   readonly #steps: { readonly atMs: number; readonly offsetMs: number }[] = []
   #waits: NodeWaits | undefined
+  /** `polledCount` before the last restart. */
+  #polledCount = 0
+  #attachedMs = 0
   #lastAdvance: Promise<unknown> = Promise.resolve()
 
   /** What `offsetMs` was at this real time. */
@@ -44,6 +50,12 @@ export class TestClock {
   /** Called at every start of the node. */
   attach(broker: Broker): void {
     this.#waits = new NodeWaits(broker)
+    this.#attachedMs = nodeClock.monotonic()
+  }
+
+  /** Called before a restart of the node. */
+  detach(): void {
+    this.#polledCount = Math.max(this.#polledCount, this.#waits?.polledCount ?? 0)
   }
 
   /** Concurrent calls run one after another. */
@@ -56,6 +68,9 @@ export class TestClock {
   }
 
   async #advance(waits: NodeWaits, totalMs: number, handlerWaitMs: number): Promise<void> {
+    while (waits.polledCount < this.#polledCount && !waits.isStopped && nodeClock.monotonic() - this.#attachedMs < RECONNECT_MAX_MS)
+      await sleep(SAMPLE_MS, nodeTimers)
+    this.#polledCount = 0
     const activity = new Activity(waits, handlerWaitMs)
     await activity.settled()
     for (let remainingMs = totalMs, count = 0; remainingMs > 0; count++) {

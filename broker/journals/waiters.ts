@@ -10,6 +10,10 @@ export class Waiters {
     this.#purgatory = purgatory
   }
 
+  get keyCount(): number {
+    return this.#places.size
+  }
+
   /** Resolves when one of the keys is woken, at `untilMs` (monotonic), or when `signal` aborts. Rejects with `BUSY` if too many wait. */
   wait(keys: readonly string[], untilMs: number, signal: AbortSignal): Promise<void> {
     const places = keys.map((key) => this.#places.getOrInsertComputed(key, () => ({ parked: new Set() })))

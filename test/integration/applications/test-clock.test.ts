@@ -166,3 +166,17 @@ it('rejects invalid arguments, and a closed node', async () => {
   await node.close()
   await expect(node.advanceTime('1s')).rejects.toMatchObject({ code: 'CLOSED' })
 })
+
+it('waits for the workers to reconnect after a restart', async () => {
+  await using node = await startTidemark()
+  const tm = await node.connect()
+  await tm.admin.createTopic('reminders')
+  const [queue, attempts] = [tm.queue('reminders', { group: 'mailers' }), [] as number[]]
+  const fail = ({ attempt }: { attempt: number }) => Promise.reject(new Error(`attempt ${attempts.push(attempt)}`))
+  void queue.work(fail, { retry: { attempts: 3, backoff: '1m' }, onError() {} })
+  await queue.add('soon', { delay: '15m' })
+  await node.advanceTime('1m')
+  await node.restart()
+  await node.advanceTime('1h')
+  expect(attempts).toEqual([1, 2, 3])
+})
