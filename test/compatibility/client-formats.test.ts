@@ -1,5 +1,6 @@
 /**
- * The formats that clients store: `client-formats/processor-1.json` has the changelog of each kind of handler after half of a stream, and
+ * The formats that clients store: `client-formats/processor-1.json` has the changelog of each kind of handler after half of a stream,
+ * `client-formats/processor-origins.json` one whose time is held back for the origins of its input, and
  * `client-formats/outbox-1.sql` is an outbox in SQLite whose relay has begun a batch. Never rewrite them.
  */
 import { mkdtempDisposableSync, readFileSync } from 'node:fs'
@@ -21,7 +22,11 @@ interface Stored {
 
 const read = (name: string): string => readFileSync(join(import.meta.dirname, 'client-formats', name), 'utf8')
 
-it.for(Object.entries<Stored>(JSON.parse(read('processor-1.json'))))('a processor continues the state of %s', async ([name, stored]) => {
+const STATES = ['processor-1', 'processor-origins'].flatMap((file) =>
+  Object.entries<Stored>(JSON.parse(read(`${file}.json`))).map(([name, stored]) => [name, file, stored] as const),
+)
+
+it.for(STATES)('a processor continues the state of %s in %s', async ([name, , stored]) => {
   await using node = await startTidemark()
   await using tm = await node.connect()
   using directory = mkdtempDisposableSync(join(tmpdir(), 'tidemark-state-'))

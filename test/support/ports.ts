@@ -18,7 +18,7 @@ const BLOCK_COUNT = (FIRST_EPHEMERAL_PORT - FIRST_PORT) / BLOCK_SIZE
  * The first ports of the blocks that the clusters in `test/compatibility/version-*` were stored with. Their nodes connect to the stored
  * addresses until they learn the new ones, so they would reach the servers of another test.
  */
-const FIXTURE_BLOCKS = [14_272, 29_952]
+const FIXTURE_BLOCKS = [14_272, 24_768, 29_952]
 
 /** The unused ports of the current block. */
 let unused: number[] = []
