@@ -199,7 +199,9 @@ export class Execution {
       finish({
         finish: async () => end(endOf('completed', { result: await messages.result.encode(value, `the result of ${steps.runName}`) })),
       })
-    const threw = (error: unknown): void => void (this.#stopsAtBug(error) || finish({ error }))
+    const threw = (error: unknown): void => {
+      if (!this.#stopsAtBug(error)) finish({ error })
+    }
     const continueAs = (next: () => Promise<RunStarted>): void =>
       finish({ finish: async () => ({ $case: 'continue', value: await next() }) })
     try {

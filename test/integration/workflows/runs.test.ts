@@ -138,15 +138,15 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
 
   it('undoes nothing after a bug in steps, and repeats them at a retry', async () => {
     const undone: string[] = []
-    let order: { street: string } | undefined
+    const order: { address?: { street: string } } = {}
     const { flow } = deploy(shared().tm, 'buggy', async (isOutage: boolean, run) => {
       await run.step('charge', () => run.id, { undo: (id) => undone.push(id) })
       if (isOutage) await run.step('notify', () => Promise.reject(new TypeError('fetch failed')))
-      return Promise.all(['ship', 'label'].map((name) => run.step(name, () => order!.street)))
+      return Promise.all(['ship', 'label'].map((name) => run.step(name, () => order.address!.street)))
     })
     for (const id of ['bug', 'outage']) await untilState(flow, await flow.start(id === 'outage', { id }), 'failed')
     expect(undone).toEqual(['outage'])
-    order = { street: 'Quay' }
+    order.address = { street: 'Quay' }
     await flow.retry('bug')
     expect(await flow.result('bug')).toEqual(['Quay', 'Quay'])
   })
