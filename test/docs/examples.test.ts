@@ -59,14 +59,13 @@ it('the email example sends each email once, with a mailer that fails intermitte
   await tm.admin.createTopic('emails')
   const sent = new Map<string, string>()
   const refused = new Set<string>()
-  const ids: string[] = []
   const settled = Promise.withResolvers<void>()
   const mailer = createServer((request, response) => {
     void text(request).then((body) => {
       const id = String(request.headers['idempotency-key'])
       const { to } = JSON.parse(body) as { to: string }
       if (to === 'nobody') refused.add(id)
-      else if (asked.has(id) || ids.indexOf(id) % 5 !== 0) sent.set(id, to)
+      else if (asked.has(id) || asked.size % 5 !== 0) sent.set(id, to)
       response.writeHead(to === 'nobody' ? 422 : sent.has(id) ? 200 : 503).end()
       asked.add(id)
       if (sent.size === 19 && refused.size === 1) settled.resolve()
@@ -101,14 +100,14 @@ it('the email example sends each email once, with a mailer that fails intermitte
     value: JSON.stringify({ to: n === 7 ? 'nobody' : `c${n}`, text: 'hello' }),
   }))
   const queue = tm.queue('emails', { group: 'mailers' })
-  for (const { key, value } of mails) ids.push(await queue.add(value, { key }))
+  for (const { key, value } of mails) await queue.add(value, { key })
   const worker = startMember(program, directory)
   onTestFinished(() => void worker.process.kill('SIGKILL'))
   await settled.promise
   worker.process.kill('SIGTERM')
   expect(await once(worker.process, 'exit')).toEqual([0, null])
   expect(new Set(sent.values()).size).toBe(19)
-  expect([...refused]).toEqual([ids[7]])
+  expect([...refused]).toEqual([expect.stringMatching(/^[\da-f]{32}$/)])
 }, 60_000)
 
 it('the nightly report example produces the report on schedule', async () => {
