@@ -18,12 +18,11 @@ export function readShipped(path: string): string {
   return readFileSync(join(root, path), 'utf8')
 }
 
-/** Returns the first code block below a heading of the deployment pages. */
+/** Returns the first code block below a heading of the Kubernetes page. The blocks of the systemd page change the machine, so no test runs them. */
 export function documented(heading: string): string {
-  const pages = readShipped('docs/operations/kubernetes.md') + readShipped('docs/operations/deployment.md')
-  const [, section = ''] = pages.split(`# ${heading}\n`)
+  const [, section = ''] = readShipped('docs/operations/kubernetes.md').split(`# ${heading}\n`)
   const [, block] = /```\w+\n(.+?)```/s.exec(section) ?? []
-  if (block === undefined) throw new Error(`the deployment pages have no code block below "${heading}"`)
+  if (block === undefined) throw new Error(`the Kubernetes page has no code block below "${heading}"`)
   return block
 }
 

@@ -4,7 +4,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { connect } from '../../client/index.ts'
 import { childrenOf } from '../support/machine-process.ts'
 import { reservePorts } from '../support/ports.ts'
-import { documented, readShipped, Service, statusOf, UNIT, Workspace } from './deploy-files.ts'
+import { readShipped, Service, statusOf, UNIT, Workspace } from './deploy-files.ts'
 
 const NODE_IDS = [1, 2, 3]
 /** A further node on the first machine with its own unit. Only its rack ties it to that machine. */
@@ -53,7 +53,8 @@ async function health(): Promise<unknown> {
 
 beforeAll(async () => {
   ports = await Promise.all([...NODE_IDS, MANUAL_ID].map(() => reservePorts(2)))
-  await workspace.shell(`${documented('Install with systemd').trim()} 127.0.0.1`)
+  const [create] = /^tidemark cert create [^#\n]+/m.exec(readShipped('docs/operations/authentication.md')) ?? []
+  await workspace.shell(`${create} 127.0.0.1`)
   for (const nodeId of [...NODE_IDS, MANUAL_ID]) {
     const config = localPaths(readShipped('deploy/systemd/node.yaml'))
       .replace(/^listen: .*/m, `listen: ${addressOf(nodeId)}`)
