@@ -6,6 +6,7 @@
  */
 import v8 from 'node:v8'
 import vm from 'node:vm'
+import { totalMemoryBytes } from '../../runtime/node-memory.ts'
 import type { Timer, Timers } from '../../runtime/runtime.ts'
 
 const MIB = 1024 * 1024
@@ -20,10 +21,16 @@ const RESIDENT_BYTES_MIN = 448 * MIB
 const GROWTH_BYTES_MIN = 96 * MIB
 const GROWTH_SHARE = 0.25
 
+/** With little memory, these shares of it replace the two minimums, which the process would not live to reach. */
+const RESIDENT_SHARE = 0.5
+const GROWTH_MIN_SHARE = 0.1
+
 const SLOW_CHECK_MS = 1000
 const FAST_CHECK_MS = 50
 
 export interface ProcessMemory {
+  /** The memory of the machine or the container. */
+  totalBytes(): number
   residentBytes(): number
   /** The bytes allocated for buffers, including unreachable ones that have not been collected yet. */
   bufferBytes(): number
@@ -44,21 +51,24 @@ export function collectGarbage(): void {
 }
 
 const THIS_PROCESS: ProcessMemory = {
+  totalBytes: totalMemoryBytes,
   residentBytes: () => process.memoryUsage.rss(),
   bufferBytes: () => process.memoryUsage().arrayBuffers,
   collect: collectGarbage,
 }
 
 export function limitGarbage(timers: Pick<Timers, 'after'>, memory: ProcessMemory = THIS_PROCESS): Timer {
+  const totalBytes = memory.totalBytes()
+  const residentBytesMin = Math.min(RESIDENT_BYTES_MIN, totalBytes * RESIDENT_SHARE)
+  const growthBytesMin = Math.min(GROWTH_BYTES_MIN, totalBytes * GROWTH_MIN_SHARE)
   let lowestBytes = 0
   /**
-   * Forces a collection if the process is large and its buffers have grown enough. Returns whether the resident size is above
-   * `RESIDENT_BYTES_MIN`.
+   * Forces a collection if the process is large and its buffers have grown enough. Returns whether it is large.
    */
   const collectIfDue = (): boolean => {
-    if (memory.residentBytes() <= RESIDENT_BYTES_MIN) return false
+    if (memory.residentBytes() <= residentBytesMin) return false
     const bytes = memory.bufferBytes()
-    const isDue = bytes - lowestBytes > Math.max(GROWTH_BYTES_MIN, lowestBytes * GROWTH_SHARE)
+    const isDue = bytes - lowestBytes > Math.max(growthBytesMin, lowestBytes * GROWTH_SHARE)
     // After a collection, restart from the current level. The buffers are freed shortly afterwards, and the next check lowers `lowestBytes`
     // accordingly.
     lowestBytes = isDue ? bytes : Math.min(lowestBytes, bytes)

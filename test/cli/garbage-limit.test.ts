@@ -4,7 +4,7 @@ import { limitGarbage } from '../../cli/node/garbage-limit.ts'
 const MIB = 1024 * 1024
 
 /** Returns, for each sample of resident memory and buffer memory (both in MiB), whether it forces a garbage collection. */
-function collections(samples: readonly (readonly [resident: number, buffers: number])[]): boolean[] {
+function collections(samples: readonly (readonly [resident: number, buffers: number])[], total = 8192): boolean[] {
   let check = (): void => {}
   let [current, isCollected] = [samples[0], false]
   const after = (_ms: number, callback: () => void) => {
@@ -14,7 +14,15 @@ function collections(samples: readonly (readonly [resident: number, buffers: num
   const collect = (): void => {
     isCollected = true
   }
-  limitGarbage({ after }, { residentBytes: () => (current?.[0] ?? 0) * MIB, bufferBytes: () => (current?.[1] ?? 0) * MIB, collect })
+  limitGarbage(
+    { after },
+    {
+      totalBytes: () => total * MIB,
+      residentBytes: () => (current?.[0] ?? 0) * MIB,
+      bufferBytes: () => (current?.[1] ?? 0) * MIB,
+      collect,
+    },
+  )
   return samples.map((sample) => {
     ;[current, isCollected] = [sample, false]
     check()
@@ -29,4 +37,18 @@ it('collects only in a large process, and only after buffers have grown', () => 
 
 it('allows more growth when much memory is live, so that a large cache does not cause constant collections', () => {
   expect(collections([4000, 4000, 4900, 5100].map((mib) => [6000, mib] as const))).toEqual([true, false, false, true])
+})
+
+it('collects before a small container is full', () => {
+  expect(
+    collections(
+      [
+        [120, 60],
+        [200, 60],
+        [200, 80],
+        [200, 90],
+      ],
+      256,
+    ),
+  ).toEqual([false, true, false, true])
 })
