@@ -7,7 +7,8 @@ import amqp from 'amqplib'
 
 const QUEUE = 'amqplib.numbers'
 const urls = process.env.AMQP_URLS.split(' ')
-const connect = (url) => amqp.connect(url, { noDelay: true, servername: 'localhost' })
+// amqplib 0.8 passes the host as the TLS server name, and Node.js refuses an IP address there.
+const connect = (url) => amqp.connect(url.replace('127.0.0.1', 'localhost'), { noDelay: true })
 
 async function check() {
   const connection = await connect(urls[0])
