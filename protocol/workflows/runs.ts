@@ -70,6 +70,6 @@ export function missingRunResult(workflow: string, id: string, { state, error, i
   if (state === 'completed') return undefined
   if (state === 'cancelled') return new TidemarkError('JOB_CANCELLED', `${nameOfRun(workflow, id)} was cancelled`)
   const summary = state === 'failed' ? 'has failed' : 'could not be undone'
-  const advice = isHalted ? '; nothing was undone, so retry it after a fix, or cancel it' : ''
+  const advice = isHalted ? '; retry it after a fix, or cancel it to undo its steps' : ''
   return new TidemarkError('JOB_FAILED', `${nameOfRun(workflow, id)} ${summary}: ${error?.message}${advice}`)
 }
